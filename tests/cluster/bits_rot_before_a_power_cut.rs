@@ -1,6 +1,6 @@
 //! All brokers die at once, and on the disk of one a bit at the end of its log has changed. It
-//! truncates the log there when it starts, and knows that more was committed. So it does not lead,
-//! though all replicas were in sync, and fetches the missing records from the others. (R26)
+//! finds the damaged batch when it starts, and knows that it was committed. So it leaves the ISR,
+//! and fetches the segment again from the others. (R26)
 
 use std::fs;
 use std::time::Duration;
@@ -54,7 +54,7 @@ fn bits_rot_before_a_power_cut() {
     run.wait_progress(MINUTE);
     run.cluster.wait_in_sync(TOPIC, MINUTE);
     let said = run.cluster.node(victim).output();
-    let sentence = "records that were committed are missing at the end of this log";
+    let sentence = "a batch is damaged; check the disk";
     run.finish().expect_sound();
     assert!(said.contains(sentence), "{said}");
 }

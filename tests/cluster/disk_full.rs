@@ -85,7 +85,7 @@ fn all_disks_full() {
             other => Err(format!("{other:?}")),
         }
     });
-    deletion_is_refused_at_once(&run.cluster);
+    deletion_is_answered_at_once(&run.cluster);
     for id in run.cluster.ids() {
         assert!(run.cluster.node_mut(id).is_running(), "node {id} ended");
     }
@@ -94,19 +94,20 @@ fn all_disks_full() {
     run.finish().expect_sound();
 }
 
-/// The new log start cannot be written, and the operator learns that long before the request's timeout.
-fn deletion_is_refused_at_once(cluster: &Cluster) {
+/// The new log start fits into the last block of the manifest, or the operator learns long before the request's
+/// timeout that it does not.
+fn deletion_is_answered_at_once(cluster: &Cluster) {
     let topic = DeleteRecordsTopic::default()
         .with_name(StrBytes::from_static_str("asked").into())
         .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
     // Leaders may still move, since the brokers report their full disks one after the other.
-    wait::until("a refused deletion", MINUTE, || {
+    wait::until("an answer to the deletion", MINUTE, || {
         let leader = Admin::new(vec![cluster.node(cluster.leader_of("asked", 0)).client_port()]);
         let began = Instant::now();
         let code = leader.ask(&request, 2)?.topics[0].partitions[0].error_code;
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
-        if code == ResponseError::KafkaStorageError.code() {
+        if [0, ResponseError::KafkaStorageError.code()].contains(&code) {
             Ok(())
         } else {
             Err(format!("error code {code}"))

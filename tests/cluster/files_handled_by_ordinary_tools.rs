@@ -119,7 +119,8 @@ fn a_single_node_is_restored_from_a_backup_that_was_taken_while_it_ran() {
         ("millrace.replicas", 30),
         ("orders-0/manifest", 30),
         ("millrace.replicas orders-0/manifest", 30),
-        ("orders-0/0*", 50),
+        // Segments that are newer than the manifest are set aside.
+        ("orders-0/0*", 30),
         ("orders-0/*", 50),
     ];
     let data = cluster.node(1).data().to_owned();

@@ -245,7 +245,7 @@ const BUGS: &[(&str, Guard)] = &[
         "an eligible follower with a former topic's batches refused for ever",
         Test(
             "replication/tests/replication/missing_records.rs",
-            "an_in_sync_follower_gives_up_a_doubtful_log_that_ends_within_a_batch_of_the_leader",
+            "a_follower_gives_up_a_short_log_that_ends_within_a_batch_of_the_leader",
         ),
     ),
     // The files of logs.
@@ -288,7 +288,7 @@ const BUGS: &[(&str, Guard)] = &[
     ),
     (
         "deleted records came back after a checkpoint had rotted",
-        Test("storage/tests/flipped_bits.rs", "checkpoints_with_a_flipped_bit_lose_no_record"),
+        Test("storage/tests/flipped_bits.rs", "a_table_with_a_flipped_bit_loses_no_record"),
     ),
     (
         "records came back without epochs after a checkpoint had rotted",
@@ -299,23 +299,17 @@ const BUGS: &[(&str, Guard)] = &[
     ),
     (
         "a wake took deleted segments that its row had counted for lost ones",
-        Test(
-            "storage/tests/deleted_segments.rs",
-            "a_wake_misses_no_deleted_segment_that_its_row_has_counted",
-        ),
+        Test("storage/tests/accidents.rs", "a_power_cut_in_a_long_history_leaves_a_whole_log"),
     ),
     (
         "a segment that was lost in a compaction passed for one that Kafka had deleted",
-        Test(
-            "storage/tests/deleted_segments.rs",
-            "a_segment_that_is_lost_in_a_compaction_does_not_pass_for_one_that_kafka_deleted",
-        ),
+        Test("storage/tests/contradictions.rs", "missing_first_segments_never_move_the_log_start"),
     ),
     (
-        "an older segment with a raised epoch passed the end mark, and its log counted as the newest",
+        "an older segment with a raised epoch passed the check, and its log counted as the newest",
         Test(
-            "storage/src/segment/rebuild.rs",
-            "the_end_mark_rules_out_a_later_epoch_before_the_start_of_its_own",
+            "storage/tests/contradictions.rs",
+            "a_flipped_epoch_never_enters_the_epochs_of_the_log",
         ),
     ),
     (
@@ -327,16 +321,13 @@ const BUGS: &[(&str, Guard)] = &[
     ),
     (
         "a new log took the segment of a former topic for one of Kafka",
-        Test(
-            "storage/tests/lost_marks.rs",
-            "a_new_log_does_not_adopt_the_segment_of_a_former_topic",
-        ),
+        Test("storage/tests/accidents.rs", "a_new_or_emptied_log_adopts_no_segment"),
     ),
     (
         "after a crash the segment of a former topic continued a log",
         Test(
-            "storage/tests/lost_marks.rs",
-            "a_segment_without_a_mark_does_not_continue_a_log_after_a_crash",
+            "storage/tests/accidents.rs",
+            "no_accident_after_a_kill_passes_for_a_log_that_never_was",
         ),
     ),
     (

@@ -4,25 +4,16 @@ use std::path::Path;
 
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
-use millrace_config::Config;
-use millrace_offline::export::Directories;
 use millrace_server::broker::encryption::check_without_keys;
-use millrace_server::broker::format;
 use serde_json::json;
 
 use crate::{encryption, start};
-
-/// The directories of a node.
-pub fn directories(config: &Config) -> Directories {
-    let logs = if config.is_broker { config.log_dirs.clone() } else { Vec::new() };
-    Directories { logs, all: format::directories(config) }
-}
 
 /// Runs the command. Needs a runtime.
 pub async fn run(file: &Path, output: Output) -> Result<(), Failure> {
     let (config, host, master) = encryption::load(file)?;
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
-    let directories = directories(&config);
+    let directories = start::directories(&config);
     let was_exported = directories.are_exported(&*host.disk)?;
     let alone = encryption::hold_stopped_node(&config.metadata_log_dir);
     if alone.is_ok() {

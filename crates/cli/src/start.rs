@@ -11,12 +11,14 @@ use millrace_data_path::telemetry::logging;
 use millrace_host::network::is_loopback;
 use millrace_host::{Backoff, Capacity, log_group};
 use millrace_model::BrokerId;
+use millrace_offline::export::Directories;
 use millrace_server::broker::encryption::check_without_keys;
+use millrace_server::broker::format;
 use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::pool::Pool;
-use crate::{dev, encryption, export, memory, node_config, systemd};
+use crate::{dev, encryption, memory, node_config, systemd};
 use millrace_command_support::failure::Failure;
 
 /// The pauses between the lines that say what a start waits for.
@@ -90,7 +92,8 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     let metadata = config.metadata_log_dir.clone();
     let _while_starting = encryption::hold_node(&metadata)?;
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
-    let (directories, disk) = (export::directories(&config), host.disk.clone());
+    let directories = directories(&config);
+    let disk = host.disk.clone();
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     // A first start has only now made the directory.
@@ -160,6 +163,12 @@ fn announce(node: BrokerId, is_broker: bool) {
         tracing::info!("[KafkaServer id={node}] started (kafka.server.KafkaServer)");
     }
     tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
+}
+
+/// The directories of a node.
+pub fn directories(config: &Config) -> Directories {
+    let logs = if config.is_broker { config.log_dirs.clone() } else { Vec::new() };
+    Directories { logs, all: format::directories(config) }
 }
 
 /// Raises the limit of open files to the most that the system allows. The budgets count on that.

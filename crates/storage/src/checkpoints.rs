@@ -31,7 +31,8 @@ const MAX_REWRITES: usize = 32;
 
 /// Whether the offsets of a log describe its files in this directory.
 fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
-    let is_at_rest = state.is_at_rest() || Planted::CheckpointDuringChange.is_here();
+    let mut is_at_rest = state.is_at_rest();
+    is_at_rest |= Planted::CheckpointDuringChange.is_here();
     is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 

@@ -19,12 +19,20 @@ use crate::sync_turns::SyncTurns;
 pub(crate) struct Folder {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
-    /// False once the path may mean another folder. Held during each call that uses the path.
-    is_in_use: RwLock<bool>,
+    /// Held during each call that uses the path.
+    usage: RwLock<Usage>,
     /// Group commits, removals and checkpoints sync the folder of a log from their own threads.
     syncs: SyncTurns,
     /// Removals and tiers sync snapshots. No commit waits for that.
     snapshot_syncs: SyncTurns,
+}
+
+/// Whether the path of a [`Folder`] still means that folder.
+#[derive(Clone, Copy)]
+enum Usage {
+    InUse,
+    Retired,
+    Closed,
 }
 
 /// An open file.
@@ -36,13 +44,18 @@ pub(crate) struct NamedFile {
 impl Folder {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Folder {
         let (syncs, snapshot_syncs) = Default::default();
-        Folder { disk, path, is_in_use: RwLock::new(true), syncs, snapshot_syncs }
+        Folder { disk, path, usage: RwLock::new(Usage::InUse), syncs, snapshot_syncs }
     }
 
     /// Ends the use of the folder, before it is renamed. Waits for calls that are under way. Later
     /// calls fail with [`StorageError::Replaced`], so they cannot reach a new folder of this name.
     pub(crate) fn retire(&self) {
-        *self.is_in_use.write() = false;
+        *self.usage.write() = Usage::Retired;
+    }
+
+    /// Like [`Folder::retire`], when the store closes. No folder takes its place, so callers must not try again.
+    pub(crate) fn close(&self) {
+        *self.usage.write() = Usage::Closed;
     }
 
     fn call<T>(
@@ -51,11 +64,12 @@ impl Folder {
         path: &Path,
         call: impl FnOnce(&dyn Disk) -> io::Result<T>,
     ) -> Result<T, StorageError> {
-        let is_in_use = self.is_in_use.read();
-        if !*is_in_use {
-            return Err(StorageError::Replaced);
+        let usage = self.usage.read();
+        match *usage {
+            Usage::InUse => call(self.disk.as_ref()).doing(what, path),
+            Usage::Retired => Err(StorageError::Replaced),
+            Usage::Closed => Err(StorageError::closed()),
         }
-        call(self.disk.as_ref()).doing(what, path)
     }
 
     /// The names of all entries, sorted.

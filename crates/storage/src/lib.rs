@@ -68,6 +68,7 @@ mod names;
 mod open_files;
 mod producers;
 mod read_plan;
+mod runs;
 mod scan;
 mod segment;
 mod segment_files;
@@ -106,6 +107,7 @@ pub use producers::{
     snapshot_without_producers,
 };
 pub use read_plan::{Loaded, ReadPlan};
+pub use runs::OwnRuns;
 pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
     TopicCompression,
@@ -117,4 +119,3 @@ pub use store::sleep::SleepRefusal;
 pub use store::{DirectoryState, RecoveryReport, Store};
 pub use strays::{Coverage, Stray, StrayLabel, StrayReason};
 pub use txn_index::AbortedTransaction;
-pub use verdict::OwnRuns;

@@ -34,7 +34,6 @@ use crate::table::TableRow;
 use crate::verdict::{self, Foreign, Verdict};
 pub(crate) use producers::load_producers;
 use progress::RecoveryProgress;
-pub(crate) use rebuild::Known;
 use survey::Survey;
 
 /// What all logs of one directory are opened with.
@@ -101,9 +100,10 @@ pub(crate) fn open(
     mut file: ManifestFile,
 ) -> Result<LoadedLog, StorageError> {
     let row = params.directory.table.lock().get(id).filter(|row| row.topic == name.0).cloned();
+    let run = params.directory.context.options.runs.current;
     let imported = match file.stored() {
         Some(_) => None,
-        None => legacy::import::read(folder, id, row.as_ref(), params)?,
+        None => legacy::import::read(folder, id, row.as_ref(), params.clean, run)?,
     };
     let names = folder.list()?.into_iter().collect();
     let mut loader = LogLoader { folder, name, id, params, row, names };
@@ -118,9 +118,8 @@ pub(crate) fn open(
         file.disown();
     }
     let scanned = judged.survey.scanned.len();
-    let must_announce = file.stored().is_none_or(|stored| {
-        *stored != judged.manifest || stored.run != params.directory.context.options.runs.current
-    });
+    let must_announce =
+        file.stored().is_none_or(|stored| *stored != judged.manifest || stored.run != run);
     let (mut state, suspects) = loader.state_of(judged)?;
     state.must_announce =
         must_announce || scanned > 0 || state.active().entry.growth != Growth::Open;

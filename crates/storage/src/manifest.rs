@@ -6,6 +6,8 @@
 pub(crate) mod codec;
 pub(crate) mod file;
 
+use std::ops::Range;
+
 use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId};
 
 use crate::batch::Header;
@@ -87,8 +89,20 @@ pub(crate) struct BatchSummary {
     pub(crate) last_hash: u64,
     /// The sum of the hashes of the batches. The scrub and compaction compare it.
     pub(crate) digest: u64,
-    /// The digest leaves out the batches before this position, because nobody has read them. An import does that.
+    /// The digest leaves out the batches before this position, because the import has not read them.
     pub(crate) undigested_bytes: u64,
+}
+
+/// What is known of a log before its files are read.
+pub(crate) struct Known {
+    /// Its entries are kept if they match their files.
+    pub(crate) manifest: Manifest,
+    /// The manifest has the epochs and the gaps of the batches before this offset.
+    pub(crate) described_end: Offset,
+    /// The batches before this offset were synced, so no crash explains a fault there.
+    pub(crate) durable_end: Offset,
+    /// Whether these offsets between two segments are missing by right.
+    pub(crate) is_accepted_gap: Box<dyn Fn(Range<Offset>) -> bool>,
 }
 
 impl Manifest {

@@ -11,7 +11,7 @@ use millrace_model::{
 use millrace_protocol::compression::Compression;
 
 use crate::agenda::NEVER;
-use crate::verdict::OwnRuns;
+use crate::runs::OwnRuns;
 
 pub use millrace_protocol::batch::TimestampType;
 

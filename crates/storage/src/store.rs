@@ -476,10 +476,23 @@ fn mark_closed(
             log.commit_change(|state| log.manifest_of(state))?;
         }
         // Another process may own the folder soon, and a checkpoint may still be under way.
-        log.folder().retire();
+        log.folder().close();
     }
     // The next start must scan the logs that are not open again.
     let has_all_logs = directory.kept.lock().is_empty();
     directory.close_table(has_all_logs.then_some(epoch))?;
-    if is_exported { legacy::export::run(directory, epoch) } else { Ok(()) }
+    if is_exported { export(directory, epoch) } else { Ok(()) }
+}
+
+/// Gives a closed directory the files of release 0.4.0.
+fn export(directory: &Directory, epoch: BrokerEpoch) -> Result<(), StorageError> {
+    let context = &directory.context;
+    let rows = directory.table.lock().behind(None).map(|(id, row)| (id, row.clone())).collect();
+    let closed = legacy::export::ClosedDirectory {
+        root: context.folder(&directory.path),
+        rows,
+        runs: &context.options.runs,
+        can_sync_all: directory.can_sync_all,
+    };
+    legacy::export::run(closed, epoch, context.host.clock.wall())
 }

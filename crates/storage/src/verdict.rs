@@ -1,30 +1,13 @@
 //! Judges a log by its manifest, its files and its row. This module reads and writes nothing.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use millrace_model::{LeaderEpoch, Offset};
 
 use crate::epochs::Epochs;
 use crate::manifest::Manifest;
+use crate::runs::OwnRuns;
 use crate::table::TableRow;
-
-/// The runs of this node. A run is one start, and has a random number.
-///
-/// A clone of the cluster goes on with the same offsets and epochs, so only the run in a file shows who wrote it.
-#[derive(Clone, Debug, Default)]
-pub struct OwnRuns {
-    /// The run that new edits name. With 0 they name none, and any node believes them.
-    pub current: u64,
-    /// All runs of this node. `None` believes every run.
-    pub known: Option<BTreeSet<u64>>,
-}
-
-impl OwnRuns {
-    pub(crate) fn contains(&self, run: u64) -> bool {
-        run == 0 || self.known.as_ref().is_none_or(|known| known.contains(&run))
-    }
-}
 
 /// What a log is worth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

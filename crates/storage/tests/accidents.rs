@@ -124,7 +124,8 @@ impl Past {
     fn of(writer: Writer, history: &[Step], stop: Stop) -> Past {
         simulate(async {
             let mut replica = Replica::after(writer, 0, &[]).await;
-            let (mut views, mut older) = (vec![replica.view().await], Vec::new());
+            let mut views = vec![replica.view().await];
+            let mut older = Vec::new();
             for step in history {
                 older.push(files_of(&replica.sim));
                 replica.take_all(&[*step]).await;
@@ -181,7 +182,8 @@ fn single_copies(files: &Files, other: &Files, source: &str) -> Vec<(String, Fil
 /// A file cut or with a flipped bit, at the places that differ in how they are checked.
 fn harms(path: &str, content: &Bytes) -> Vec<(String, Bytes)> {
     let size = content.len();
-    let (mut cuts, mut flips) = (vec![0, size / 2], vec![size / 2]);
+    let mut cuts = vec![0, size / 2];
+    let mut flips = vec![size / 2];
     if path.ends_with(".log") {
         let mut at = 0;
         while at < size {
@@ -228,7 +230,7 @@ async fn check_accident(past: &Past, stop: Stop, files: &Files, case: &str) {
 /// Replication's repair of a flagged log leaves a whole one, which takes batches again.
 async fn check_repair(mut replica: Replica, case: &str) {
     match replica.log().await {
-        None => replica.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap(),
+        None => replica.store.rename_failed_to_stray(&topic("t"), 0, None).await.unwrap(),
         Some(log) => {
             while let Some(from) = log.first_damaged_segment() {
                 match log.truncate_to(from).await {

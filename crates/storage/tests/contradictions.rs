@@ -161,6 +161,18 @@ fn an_epoch_above_that_of_the_leader_is_damage_and_refuses_no_append() {
     }
 }
 
+/// The only controller may have its metadata from a copy, until `quorum recover` raises the epochs.
+#[test]
+fn a_whole_log_keeps_the_epochs_that_older_metadata_lacks() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = write(&machine, &[1, 4, 4]).await;
+        log.start_epoch(LeaderEpoch(2));
+        assert!(append_as_leader(&log, Batch::default().bytes(), LeaderEpoch(2), NOW).is_err());
+        expect(&machine.restart(|_| {}).await, &[1, 4, 4], None, "after a stop").await;
+    });
+}
+
 #[test]
 fn missing_first_segments_never_move_the_log_start() {
     for stop in STOPS {

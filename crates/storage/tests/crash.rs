@@ -237,7 +237,7 @@ impl Run {
             {
                 self.check_lost_identity(index, flaw, &report);
                 // After a power cut no log can be made.
-                let _ = store.rename_failed_to_stray(&topic("t"), index as i32).await;
+                let _ = store.rename_failed_to_stray(&topic("t"), index as i32, None).await;
             }
             let Ok(log) = store.create(id, &topic("t"), self.settings()).await else {
                 assert!(self.sim.crashes() > crashes, "{report:?} {}", self.explain());

@@ -106,7 +106,7 @@ fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
         let found = [0, 1, 2].map(|index| machine.presence(index));
         assert_eq!(found, ["unavailable", "unavailable", "empty"]);
         expect_unusable(&machine, 0, OpenFailure::Missing).await;
-        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        machine.store.rename_failed_to_stray(&topic("t"), 0, None).await.unwrap();
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
         // A new topic of the same name is not damaged.
         machine.store.create(partition(2, 1), &topic("t"), settings()).await.unwrap();
@@ -133,7 +133,7 @@ fn an_awake_log_whose_folder_is_gone_or_emptied_is_damaged_until_it_is_given_up(
         assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0)]);
         assert_eq!(machine.wake(1).await.unwrap().missing_records_end(), Some(Offset(3)));
         expect_unusable(&machine, 0, OpenFailure::Missing).await;
-        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        machine.store.rename_failed_to_stray(&topic("t"), 0, None).await.unwrap();
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
         assert_eq!(machine.restart(|_| {}).await.store.failed_partitions(), []);
     });
@@ -177,7 +177,7 @@ fn a_row_alone_shows_a_lost_folder_in_each_directory_that_names_it() {
         };
         let machine = machine.restart(lose).await;
         expect_unusable(&machine, 0, OpenFailure::Missing).await;
-        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        machine.store.rename_failed_to_stray(&topic("t"), 0, None).await.unwrap();
         // A new topic of the name has no folder yet, and has lost nothing.
         let machine = machine.crash().await;
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_model::{ErasedKeys, ErasureEnd, LeaderEpoch, Offset, Uuid};
+use millrace_model::{BrokerEpoch, ErasedKeys, ErasureEnd, LeaderEpoch, Offset, Uuid};
 use millrace_protocol::hash::{erasure_digest, key_fingerprint};
 use millrace_storage::{ErasureNumbers, ErasureRule, ErasureStage};
 
@@ -271,6 +271,18 @@ fn a_new_or_emptied_log_has_missed_no_erasure() {
             });
         }
     }
+}
+
+/// A search repeats its step if a segment was replaced, and would never end if a closed folder looked like that.
+#[test]
+fn a_search_in_a_closed_store_ends() {
+    simulate(async {
+        let mut replica = Replica::with(&Files::new()).await;
+        replica.take_all(&[Append, Roll, Checkpoint, Restart]).await;
+        let log = replica.log().await.unwrap();
+        replica.store.close(BrokerEpoch(1)).await.unwrap();
+        assert!(log.max_timestamp().await.is_err());
+    });
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn many_lost_logs_share_the_syncs_when_they_are_given_up() {
         let before = machine.sim.syncs();
         let give_up = |index| {
             let store = machine.store.clone();
-            async move { store.rename_failed_to_stray(&topic("t"), index).await.unwrap() }
+            async move { store.rename_failed_to_stray(&topic("t"), index, None).await.unwrap() }
         };
         for_all(LOGS, give_up).await;
         let syncs = machine.sim.syncs() - before;
@@ -167,8 +167,7 @@ fn a_log_is_made_anew_right_behind_the_job_that_gives_it_up() {
         machine.write(0, 2).await;
         let machine = machine.restart(|machine| Loss::Folder.inflict(machine, 0)).await;
         let name = topic("t");
-        let (given_up, log) =
-            tokio::join!(biased; machine.store.rename_failed_to_stray(&name, 0), machine.wake(0));
+        let (given_up, log) = tokio::join!(biased; machine.store.rename_failed_to_stray(&name, 0, None), machine.wake(0));
         given_up.unwrap();
         assert_eq!(log.unwrap().bounds().log_end, Offset(0));
         assert!(machine.names("/data").contains(&"t-0".to_owned()));

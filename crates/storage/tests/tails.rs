@@ -153,7 +153,7 @@ async fn flaw(manifest: Option<&str>, committed: bool) -> Option<OpenFailure> {
         .create(id, &name, LogSettings { is_replicated: true, ..LogSettings::default() })
         .await;
     assert!(matches!(occupied, Err(StorageError::Occupied { .. })));
-    second.rename_failed_to_stray(&name, 0).await.unwrap();
+    second.rename_failed_to_stray(&name, 0, None).await.unwrap();
     assert_eq!(second.unusable(&name, 0), None);
     let entries = disk.list(Path::new("/data")).unwrap();
     let stray = entries.iter().filter(|entry| entry.name.ends_with("-stray"));

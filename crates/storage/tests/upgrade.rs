@@ -38,7 +38,8 @@ async fn contents(machine: &Machine) -> Vec<Content> {
     for index in 0..LOGS {
         let log = machine.wake(index).await.unwrap();
         assert_eq!((log.is_unproven(), log.missing_records_end()), (false, None), "log {index}");
-        let (start, end) = (log.bounds().log_start, log.bounds().log_end);
+        let start = log.bounds().log_start;
+        let end = log.bounds().log_end;
         all.push(Content {
             start,
             end,

@@ -103,7 +103,8 @@ fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped() {
     let is_exported = "cd data && test -e .millrace-runs -a -e t-0/partition.metadata &&
         test -z \"$(find . -name 'millrace.*' -o -name manifest -o -name export-requested)\"";
     let start_and_read = |node: &mut Node| {
-        let (folder, line) = (node.folder.path(), "exec millrace start server.properties");
+        let folder = node.folder.path();
+        let line = "exec millrace start server.properties";
         node.process = Process::start(shell(folder, "", line), &folder.join("log"));
         node.wait_health(0);
         let read = "millrace consume --bootstrap-server $SERVER --topic t --from-beginning --max-messages 1";

@@ -140,8 +140,7 @@ impl Image {
             }
             Record::Topic { id, name, unknown } => {
                 let name = name.clone();
-                let unknown = unknown.clone();
-                self.add_topic(Topic { id: *id, name, partitions: 0, unknown })?;
+                self.add_topic(Topic { id: *id, name, partitions: 0, unknown: unknown.clone() })?;
             }
             Record::RemoveTopic { id } => self.remove_topic(*id)?,
             Record::Partition { id, partition } => self.add_partition(*id, partition)?,

@@ -143,7 +143,7 @@ impl Replica {
                 tracing::error!(partition = %self.id, topic = %self.topic, "the folder of this replica is gone, and the partition has no other replica; its records are lost, and the partition starts again with an empty log");
             }
             let store = &self.shared.store;
-            return store.rename_failed_to_stray(&self.topic, self.id.index).await;
+            return store.rename_failed_to_stray(&self.topic, self.id.index, Some(self.id)).await;
         }
         self.report_unusable(&assignment).await;
         backoff.pause().await;

@@ -303,7 +303,7 @@ impl Reconciler {
             !self.has_replica(partition)
         });
         let rename = |(topic, index): (TopicName, i32)| async move {
-            if let Err(error) = store.rename_failed_to_stray(&topic, index).await {
+            if let Err(error) = store.rename_failed_to_stray(&topic, index, None).await {
                 log_limited!(error, format!("{topic}-{index}"), %topic, index, %error,
                     "cannot rename a stray log");
             }

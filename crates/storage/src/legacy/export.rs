@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::frame::Format;
-use millrace_model::{BrokerEpoch, Offset, PartitionId};
+use millrace_model::{BrokerEpoch, Offset, PartitionId, Timestamp};
 use prost::Message;
 
 use super::old_table::{self, OldRow};
@@ -16,12 +16,12 @@ use super::{
     ADOPTED, CLEAN_SHUTDOWN, CLEANED, EXPORT_REQUEST, HIDDEN_PRODUCERS_COPY, HIGH_WATERMARKS,
     HISTORY, LEADER_EPOCHS, LOG_STARTS, PARTITION_METADATA, RECOVERY_POINTS, import, marks, text,
 };
-use crate::directory::Directory;
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::Folder;
 use crate::manifest::Manifest;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind, LogName, MANIFEST, STRAY_DIRECTORY};
+use crate::runs::OwnRuns;
 use crate::table::{RowState, TableRow};
 
 /// The file `.millrace-history`. 0.4.0 believes the stamps of all runs before the first one here.
@@ -33,34 +33,49 @@ struct History {
     marks_adopted_starts: bool,
 }
 
+/// A log directory whose logs are closed.
+pub(crate) struct ClosedDirectory<'a> {
+    pub(crate) root: Folder,
+    pub(crate) rows: Vec<(PartitionId, TableRow)>,
+    pub(crate) runs: &'a OwnRuns,
+    /// One sync of the file system covers all its files, and reports their errors.
+    pub(crate) can_sync_all: bool,
+}
+
 struct Export<'a> {
-    directory: &'a Directory,
     root: Folder,
+    runs: &'a OwnRuns,
+    can_sync_all: bool,
     /// The names of the folders that have a log.
     folders: Vec<String>,
     rows: BTreeMap<PartitionId, OldRow>,
 }
 
-/// Exports a directory whose logs are closed, in the broker epoch `epoch`.
-pub(crate) fn run(directory: &Directory, epoch: BrokerEpoch) -> Result<(), StorageError> {
-    let root = directory.context.folder(&directory.path);
+/// Exports a directory that was closed in the broker epoch `epoch`.
+pub(crate) fn run(
+    closed: ClosedDirectory<'_>,
+    epoch: BrokerEpoch,
+    now: Timestamp,
+) -> Result<(), StorageError> {
+    let ClosedDirectory { root, rows, runs, can_sync_all } = closed;
     let entries = root.disk.list(&root.path).doing("listing", &root.path)?;
     let folders = entries.into_iter().filter(|one| one.is_directory).map(|one| one.name);
     let is_log =
         |name: &String| names::parse_partition(name).is_some() || name.ends_with(STRAY_DIRECTORY);
-    let old_row = |(id, row): (PartitionId, &TableRow)| {
+    let old_row = |(id, row): (PartitionId, TableRow)| {
         let cleaned = row.was_compacted.then_some(row.log_start);
-        (id, OldRow { id, row: row.clone(), cleaned, has_marks: true })
+        (id, OldRow { id, row, cleaned, has_marks: true })
     };
-    let rows = directory.table.lock().behind(None).map(old_row).collect();
-    let mut export = Export { directory, root, folders: folders.filter(is_log).collect(), rows };
+    let rows = rows.into_iter().map(old_row).collect();
+    let mut export =
+        Export { root, runs, can_sync_all, folders: folders.filter(is_log).collect(), rows };
 
     // Without the guard, a start would believe checkpoint files that are incomplete.
     old_table::write_guard(&export.root)?;
     export.translate_folders()?;
     let (dormant, awake): (Vec<_>, Vec<_>) =
         std::mem::take(&mut export.rows).into_values().partition(|old| old.row.is_asleep());
-    export.write_root(&awake, epoch)?;
+    export.write_root(&awake, epoch, now)?;
     export.sync()?;
     export.change_folders(|folder| folder.remove(MANIFEST))?;
     export.change_folders(|folder| {
@@ -80,13 +95,17 @@ pub(crate) fn run(directory: &Directory, epoch: BrokerEpoch) -> Result<(), Stora
 
 impl Export<'_> {
     fn folder(&self, name: &str) -> Folder {
-        self.directory.context.folder(self.root.path.join(name))
+        Folder::new(self.root.disk.clone(), self.root.path.join(name))
     }
 
     /// Makes all files and names durable.
     fn sync(&self) -> Result<(), StorageError> {
-        if self.directory.can_sync_all {
-            return self.directory.sync_all();
+        if self.can_sync_all {
+            let Folder { disk, path, .. } = &self.root;
+            return disk
+                .open_directory(path)
+                .and_then(|root| root.sync_filesystem())
+                .doing("syncing", path);
         }
         self.folders.iter().try_for_each(|name| self.folder(name).sync())?;
         self.root.sync()
@@ -108,7 +127,7 @@ impl Export<'_> {
         content: impl Into<Bytes>,
     ) -> Result<(), StorageError> {
         let file = folder.write(name, content.into())?;
-        if self.directory.can_sync_all { Ok(()) } else { file.sync() }
+        if self.can_sync_all { Ok(()) } else { file.sync() }
     }
 
     /// Gives the old files to each folder that has a manifest. Any other one still has them, or is unusable.
@@ -130,7 +149,8 @@ impl Export<'_> {
             import::remove_files(&folder, &BTreeSet::from_iter(names))?;
             self.write_folder(&folder, manifest)?;
             let Some((topic, _)) = log else { continue };
-            let (id, facts) = (manifest.id, manifest.facts);
+            let id = manifest.id;
+            let facts = manifest.facts;
             let new = || OldRow { id, row: TableRow::awake(topic), cleaned: None, has_marks: true };
             let old = self.rows.entry(id).or_insert_with(new);
             old.row.log_start = old.row.log_start.max(facts.start);
@@ -163,7 +183,7 @@ impl Export<'_> {
             let numbers = [one.epoch.get().into(), one.end.get(), one.last_epoch.get().into()];
             marks::name(id, marks::MATCHED, &numbers)
         }));
-        let is_own = self.directory.context.options.runs.contains(manifest.run);
+        let is_own = self.runs.contains(manifest.run);
         if facts.unproven_from.is_some() || !is_own {
             empty.push(marks::name(id, marks::MIXED, &[end.next().get()]));
         }
@@ -173,7 +193,12 @@ impl Export<'_> {
     }
 
     /// Writes the checkpoints of the `awake` logs, the history and the marker of a clean shutdown.
-    fn write_root(&self, awake: &[OldRow], epoch: BrokerEpoch) -> Result<(), StorageError> {
+    fn write_root(
+        &self,
+        awake: &[OldRow],
+        epoch: BrokerEpoch,
+        now: Timestamp,
+    ) -> Result<(), StorageError> {
         // The files know logs by name, and a lost log may have that of a later topic.
         let (missing, present): (Vec<_>, Vec<_>) =
             awake.iter().partition(|old| old.row.state == RowState::Missing);
@@ -192,7 +217,6 @@ impl Export<'_> {
             let start = Some(row.log_start).filter(|start| *start > Offset::ZERO)?;
             Some(format!("{start}{}", text::topic_tag(id.topic)))
         })?;
-        let now = self.directory.context.host.clock.wall();
         let history = History { runs: vec![now.get()], marks_adopted_starts: true };
         self.write(&self.root, HISTORY, Format(*b"HIST").encode(&history.encode_to_vec()))?;
         self.write(&self.root, CLEAN_SHUTDOWN, format!("{{\"version\":0,\"brokerEpoch\":{epoch}}}"))

@@ -15,8 +15,7 @@ use crate::epochs::Epochs;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::index::{self, OffsetEntry};
-use crate::log_loader::{Known, LoadParams};
-use crate::manifest::{Growth, LogFacts, Manifest, Prefix, SegmentEntry};
+use crate::manifest::{Growth, Known, LogFacts, Manifest, Prefix, SegmentEntry};
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::segment::{self, last_header};
 use crate::table::TableRow;
@@ -61,7 +60,8 @@ pub(crate) fn read(
     folder: &Arc<Folder>,
     id: PartitionId,
     row: Option<&TableRow>,
-    params: &LoadParams,
+    clean: bool,
+    run: u64,
 ) -> Result<Option<Known>, StorageError> {
     let Some(identity) = text::read(folder, PARTITION_METADATA)? else { return Ok(None) };
     let mut names = folder.list()?;
@@ -81,7 +81,7 @@ pub(crate) fn read(
     let is_kafkas = !(has_own_file || has_checked_epochs || text::has_checksum(&identity));
     let bases = names::bases(&names, FileKind::Log);
     let old = OldFolder { folder, id, row, names, bases, epochs, has_checked_epochs, is_kafkas };
-    old.known(params.clean, params.directory.context.options.runs.current).map(Some)
+    old.known(clean, run).map(Some)
 }
 
 /// Removes the old files among the `names` of a folder that has a manifest.

@@ -105,7 +105,8 @@ fn decode(file: &[u8]) -> Option<BTreeMap<PartitionId, TableRow>> {
         at += frame::HEAD_BYTES + content.len();
         while !content.is_empty() {
             let mut key = content.split_off(..KEY_BYTES)?;
-            let (kind, topic) = (key.get_u8(), key.get_i128());
+            let kind = key.get_u8();
+            let topic = key.get_i128();
             let id =
                 PartitionId { topic: TopicId(Uuid(topic.to_be_bytes())), index: key.get_i32() };
             let previous = last.replace(id);
@@ -128,7 +129,8 @@ fn get_row(input: &mut &[u8]) -> Option<TableRow> {
     let mut fields = input.split_off(..FIELD_BYTES)?;
     let flags = fields[FIELD_BYTES - 2];
     let name = input.split_off(..usize::from(fields[FIELD_BYTES - 1]))?;
-    let (log_start, log_end) = (Offset(fields.get_i64()), Offset(fields.get_i64()));
+    let log_start = Offset(fields.get_i64());
+    let log_end = Offset(fields.get_i64());
     Some(TableRow {
         log_start,
         log_end,

@@ -4,7 +4,6 @@
 //! so that readers get an error there. Behind the durable end, the log ends at the first fault.
 
 use std::io;
-use std::ops::Range;
 
 use millrace_host::DiskFile;
 use millrace_model::Offset;
@@ -14,22 +13,10 @@ use crate::batch;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
-use crate::manifest::{BatchSummary, Growth, Manifest, Prefix, SegmentEntry};
+use crate::manifest::{BatchSummary, Growth, Known, Manifest, Prefix, SegmentEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanned, Scanner};
 use crate::segment;
-
-/// What is known of a log before its files are read.
-pub(crate) struct Known {
-    /// Its entries are kept if they match their files.
-    pub(crate) manifest: Manifest,
-    /// The manifest has the epochs and the gaps of the batches before this offset.
-    pub(crate) described_end: Offset,
-    /// The batches before this offset were synced, so no crash explains a fault there.
-    pub(crate) durable_end: Offset,
-    /// Whether these offsets between two segments are missing by right.
-    pub(crate) is_accepted_gap: Box<dyn Fn(Range<Offset>) -> bool>,
-}
 
 impl LogLoader<'_> {
     /// What a `manifest` still tells of a log that is not whole. It has vouched for the batches before `vouched_end`.

@@ -87,7 +87,7 @@ impl LogLoader<'_> {
         let mut survey = Survey { end: listed[0].0, ..Survey::default() };
         for (place, (base, entry)) in listed.iter().enumerate() {
             let next = listed.get(place + 1).map(|(next, _)| *next);
-            if !self.load(&mut survey, &expected, (*base, entry), next, clean)? {
+            if !self.load(&mut survey, &expected, *base, entry, next, clean)? {
                 break;
             }
         }
@@ -104,7 +104,8 @@ impl LogLoader<'_> {
         &self,
         survey: &mut Survey,
         expected: &Expectations,
-        (base, entry): (Offset, &SegmentEntry),
+        base: Offset,
+        entry: &SegmentEntry,
         next: Option<Offset>,
         clean: bool,
     ) -> Result<bool, StorageError> {

@@ -145,7 +145,8 @@ impl LogLoader<'_> {
             part.files.retire();
             part.files.close();
         }
-        let (from, reason) = (survey.end, reason.name());
+        let from = survey.end;
+        let reason = reason.name();
         match made {
             Ok(stray) => {
                 log_grouped!(warn, stray.path.display(), "set aside the end of a log after a crash", %from, reason);

@@ -65,8 +65,7 @@ impl StoreInner {
         name: &LogName,
         id: PartitionId,
     ) -> Result<(), StorageError> {
-        let is_nameless =
-            |failed: &FailedLog| failed.id.is_none() && failed.flaw == Some(OpenFailure::Damaged);
+        let is_nameless = |failed: &FailedLog| failed.id.is_none();
         let is_wanted = self.unusable.lock().get(name).is_some_and(is_nameless);
         if is_wanted && open.directory.has_unopened(name) {
             self.open_found_folder(open, name.clone(), Some(id))?;

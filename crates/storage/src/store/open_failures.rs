@@ -19,6 +19,7 @@ use crate::writer::Reply;
 /// A job to give up a log that failed to open.
 pub(super) struct GiveUp {
     pub(super) name: LogName,
+    reason: StrayReason,
     reply: Reply<()>,
 }
 
@@ -47,15 +48,19 @@ impl Store {
 
     /// Renames the directory of a partition that failed to open with `-stray`, if there is one. Its
     /// files stay. If the directory is missing, forgets that it had records. Concurrent calls share
-    /// their syncs.
+    /// their syncs. `successor` is the partition that gets a new folder of this name.
     pub async fn rename_failed_to_stray(
         &self,
         topic: &TopicName,
         index: i32,
+        successor: Option<PartitionId>,
     ) -> Result<(), StorageError> {
         let name = (topic.clone(), index);
+        // Nothing shows which erasures the folder has been through.
+        let is_erased = successor.is_some_and(|id| self.0.context.erasures.required(id) > 0);
+        let reason = if is_erased { StrayReason::Unerased } else { StrayReason::Repaired };
         let (reply, done) = oneshot::channel();
-        self.0.makers.of(topic, index).submit(MakerJob::GiveUp(GiveUp { name, reply }));
+        self.0.makers.of(topic, index).submit(MakerJob::GiveUp(GiveUp { name, reason, reply }));
         done.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 }
@@ -82,10 +87,10 @@ impl StoreInner {
         let released = Vec::from_iter(jobs.iter().map(|job| self.stop_keeping_failed(&job.name)));
         // Other errors take a directory offline, and its logs with it.
         self.working_directories().for_each(|directory| _ = directory.flush_removals_if_space());
-        for (GiveUp { name, reply }, directories) in jobs.into_iter().zip(released) {
+        for (GiveUp { name, reason, reply }, directories) in jobs.into_iter().zip(released) {
             let mut result = Ok(());
             for directory in directories {
-                if let Err(error) = set_aside(directory, &name) {
+                if let Err(error) = set_aside(directory, &name, reason) {
                     directory.kept.lock().insert(name.clone(), Closed::Damaged);
                     result = Err(error);
                 }
@@ -113,7 +118,11 @@ impl StoreInner {
 }
 
 /// Renames the folder of a log that is given up, if it has one.
-fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
+fn set_aside(
+    directory: &Directory,
+    key: &LogName,
+    reason: StrayReason,
+) -> Result<(), StorageError> {
     let path = directory.path.join(names::partition(&key.0, key.1));
     directory.check_online()?;
     let aside = directory.retired_path(key, STRAY_DIRECTORY);
@@ -121,7 +130,7 @@ fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
         tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the room");
         let since = directory.context.host.clock.wall();
         let offsets = Offset::ZERO..Offset::ZERO;
-        let label = StrayLabel::new(StrayReason::Repaired, since, offsets);
+        let label = StrayLabel::new(reason, since, offsets);
         directory.strays.label(&directory.context.folder(aside), &label);
     }
     Ok(())

@@ -147,7 +147,9 @@ pub(crate) fn decode(file: &[u8]) -> Result<StoredTable, String> {
     }
     let sealed_bytes = head.try_get_u64().map_err(|_| damaged(0))?;
     let mut changes = Vec::new();
-    let (mut length, mut run, mut stop) = (at, 0, None);
+    let mut length = at;
+    let mut run = 0;
+    let mut stop = None;
     while let Some(mut content) = FORMAT.content_of(&file[at..]) {
         let next = at + frame::HEAD_BYTES + content.len();
         stop = None;

@@ -12,7 +12,7 @@ use super::{PAGE_ROWS, Table, TableRow};
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{self, Folder, NamedFile};
 use crate::names::{NEW_REPLICA_TABLE, REPLICA_TABLE};
-use crate::verdict::OwnRuns;
+use crate::runs::OwnRuns;
 
 /// Largest table that is read: 6,000,000 rows with the longest names, and as many bytes of changes.
 const MAX_TABLE_BYTES: u64 = 4 << 30;

@@ -104,7 +104,8 @@ impl Step {
             }
         }
         ClientError::check(answer.error_code, None)?;
-        let (id, epoch) = (answer.producer_id, answer.producer_epoch);
+        let id = answer.producer_id;
+        let epoch = answer.producer_epoch;
         Ok(Producer { id, epoch, sequence: 0, open: None })
     }
 
@@ -119,7 +120,8 @@ impl Step {
         };
         let answer = ask(&self.coordinator, &request).await?;
         ClientError::check(answer.error_code, None)?;
-        let (id, epoch) = (answer.producer_id, answer.producer_epoch);
+        let id = answer.producer_id;
+        let epoch = answer.producer_epoch;
         Ok(Producer { id, epoch, sequence: 0, open: None })
     }
 }
