@@ -6,7 +6,6 @@
 //! Format 4 has dormant replicas in a replica table.
 //! Format 5 has a tier, an erasure and encrypted files.
 //! Format 19 has the hidden markers of 0.4.0, and a claim to its store.
-//! Format 20 has a manifest for each log.
 
 mod tiered;
 

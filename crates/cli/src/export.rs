@@ -15,6 +15,7 @@ pub async fn run(file: &Path, output: Output) -> Result<(), Failure> {
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
     let directories = start::directories(&config);
     let was_exported = directories.are_exported(&*host.disk)?;
+    directories.check_not_finalized(&config.metadata_log_dir, master.clone())?;
     let alone = encryption::hold_stopped_node(&config.metadata_log_dir);
     if alone.is_ok() {
         start::raise_open_files();

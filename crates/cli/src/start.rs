@@ -9,7 +9,7 @@ use clap::{ArgAction, Args};
 use millrace_config::Config;
 use millrace_data_path::telemetry::logging;
 use millrace_host::network::is_loopback;
-use millrace_host::{Backoff, Capacity, log_group};
+use millrace_host::{Backoff, Capacity, Disk, log_group};
 use millrace_model::BrokerId;
 use millrace_offline::export::Directories;
 use millrace_server::broker::encryption::check_without_keys;
@@ -94,6 +94,11 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
     let directories = directories(&config);
     let disk = host.disk.clone();
+    cancel_export(
+        &directories,
+        &*disk,
+        "the node did not shut down cleanly; run the command again",
+    );
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     // A first start has only now made the directory.
@@ -133,6 +138,9 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     }
     tracing::info!("stopping");
     systemd::notify("STOPPING=1\nSTATUS=stopping");
+    if broker.node().image().numbers_erasures() {
+        cancel_export(&directories, &*disk, "the upgrade is finalized");
+    }
     tokio::select! {
         biased;
         () = broker.stop() => tracing::info!("stopped"),
@@ -169,6 +177,15 @@ fn announce(node: BrokerId, is_broker: bool) {
 pub fn directories(config: &Config) -> Directories {
     let logs = if config.is_broker { config.log_dirs.clone() } else { Vec::new() };
     Directories { logs, all: format::directories(config) }
+}
+
+/// Withdraws a requested export, so that no later shutdown follows it by surprise.
+fn cancel_export(directories: &Directories, disk: &dyn Disk, why: &str) {
+    match directories.cancel_request(disk) {
+        Ok(false) => {}
+        Ok(true) => tracing::warn!(why, "cancelled the requested export for release 0.4.0"),
+        Err(error) => tracing::error!(%error, "cannot cancel the requested export"),
+    }
 }
 
 /// Raises the limit of open files to the most that the system allows. The budgets count on that.

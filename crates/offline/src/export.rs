@@ -18,7 +18,8 @@ use millrace_storage::{
     LogDirectory, MetaProperties, OwnRuns, StorageError, Store, StoreEvents, StoreOptions,
 };
 
-use crate::{convert, keys};
+use crate::convert;
+use crate::keys::{self, NodeKeys};
 
 /// Longer than the command runs, and than any producer is remembered.
 const A_CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -55,6 +56,36 @@ impl Directories {
     /// If a directory cannot be written.
     pub fn request(&self, disk: &dyn Disk) -> Result<(), Failure> {
         self.all.iter().try_for_each(|path| request(disk, path))
+    }
+
+    /// Withdraws a request, and returns whether there was one.
+    ///
+    /// # Errors
+    /// If a disk fails.
+    pub fn cancel_request(&self, disk: &dyn Disk) -> Result<bool, Failure> {
+        self.all.iter().try_fold(false, |found, path| Ok(remove_request(disk, path)? || found))
+    }
+
+    /// Refuses the export if the node's copy of the metadata shows that 0.4.0 can no longer join.
+    ///
+    /// # Errors
+    /// If the upgrade is finalized, or a key is wrong.
+    pub fn check_not_finalized(
+        &self,
+        metadata: &Path,
+        master: Option<MasterKeys>,
+    ) -> Result<(), Failure> {
+        let keys =
+            master.map_or(Ok(NodeKeys::none()), |master| NodeKeys::read(master, &self.all))?;
+        // Unreadable metadata must not keep a node from going back.
+        let stored = millrace_quorum::inspect::replay(&*keys.disk, metadata);
+        if stored.is_ok_and(|stored| stored.image.numbers_erasures()) {
+            return Err(Failure::new(
+                "The cluster has level 10 of millrace.records.version, so release 0.4.0 cannot join it any more. \
+                 Nothing was exported.",
+            ));
+        }
+        Ok(())
     }
 
     /// Exports the directories of a stopped node.
@@ -108,12 +139,7 @@ impl Directories {
     fn hide_files(&self, disk: &dyn Disk) -> Result<(), Failure> {
         for path in &self.all {
             legacy::hide_files(disk, path).map_err(|error| failed(path, error))?;
-            let request = path.join(EXPORT_REQUEST);
-            if disk.exists(&request) {
-                let removed = disk.remove_file(&request);
-                let synced = removed.and_then(|()| disk.open_directory(path)?.sync());
-                synced.map_err(|error| failed(path, error))?;
-            }
+            remove_request(disk, path)?;
         }
         Ok(())
     }
@@ -158,6 +184,16 @@ fn request(disk: &dyn Disk, path: &Path) -> Result<(), Failure> {
     let line = "The next clean shutdown exports this directory for release 0.4.0. Remove this file to cancel that.";
     let made = disk::create_marker(disk, &path.join(EXPORT_REQUEST), line);
     made.and_then(|()| disk.open_directory(path)?.sync()).map_err(|error| failed(path, error))
+}
+
+/// Returns whether there was a request.
+fn remove_request(disk: &dyn Disk, path: &Path) -> Result<bool, Failure> {
+    let request = path.join(EXPORT_REQUEST);
+    if !disk.exists(&request) {
+        return Ok(false);
+    }
+    let removed = disk.remove_file(&request).and_then(|()| disk.open_directory(path)?.sync());
+    removed.map(|()| true).map_err(|error| failed(path, error))
 }
 
 fn failed(path: &Path, why: impl Display) -> Failure {

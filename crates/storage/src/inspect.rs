@@ -209,7 +209,7 @@ pub fn replica_table(content: &[u8]) -> Result<TableInfo, String> {
     Ok(TableInfo {
         run: stored.run,
         stop: stored.stop,
-        invalid_bytes: content.len() as u64 - stored.length,
+        invalid_bytes: content.len() as u64 - stored.valid_bytes,
         rows: stored.rows.into_iter().map(info).collect(),
     })
 }

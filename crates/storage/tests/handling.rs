@@ -175,6 +175,26 @@ fn a_start_changes_no_evidence_and_the_right_file_heals_the_log() {
 }
 
 #[test]
+fn a_last_segment_that_is_put_back_after_its_loss_was_accepted_is_served_again() {
+    simulate(async {
+        let Stopped { mut files, view, .. } = stopped(&[Roll, Checkpoint], Stop::Clean).await;
+        let last = files.keys().rfind(|path| path.ends_with(".log")).unwrap().clone();
+        let content = files.remove(&last).unwrap();
+        let replica = Replica::with(&files).await;
+        let log = replica.log().await.unwrap();
+        log.accept_unproven();
+        log.accept_missing_records();
+        let mut files = replica.stop(Stop::Clean).await;
+        files.insert(last, content);
+        let replica = Replica::with(&files).await;
+        let log = replica.log().await.unwrap();
+        assert!(log.is_unproven());
+        log.accept_unproven();
+        assert_eq!(replica.scrubbed_view().await, view);
+    });
+}
+
+#[test]
 fn an_order_to_accept_a_gap_acts_once() {
     let gap = segment(4).replace(".log", ".gap");
     for order in [gap, format!("{FOLDER}accept-loss")] {

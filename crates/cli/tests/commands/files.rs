@@ -94,8 +94,10 @@ fn the_files_of_the_metadata_are_read_from_a_checkpoint_on() {
 }
 
 #[test]
-fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped() {
-    let mut node = Node::start("");
+fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped_until_it_is_finalized() {
+    let level = "--release-version 4.0";
+    let mut node = Node::launch_formatted(1, &[millrace_testkit::ports::free()], "", level);
+    node.wait_logged("Kafka Server started");
     let fill = "millrace topics --bootstrap-server $SERVER --create --topic t &&
         echo kept | millrace produce --bootstrap-server $SERVER --topic t";
     node.check(fill, 0, &[]);
@@ -122,4 +124,10 @@ fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped() {
     node.check(export, 0, &["The node is exported. Start it with release 0.4.0"]);
     node.check(is_exported, 0, &[]);
     start_and_read(&mut node);
+
+    node.check(export, 0, &["at its next clean shutdown"]);
+    node.check("millrace features --bootstrap-server $SERVER upgrade --all", 0, &[]);
+    node.process.terminate(MINUTE);
+    node.check("test -e data/t-0/manifest -a ! -e data/export-requested", 0, &[]);
+    node.check(export, 1, &["release 0.4.0 cannot join it any more"]);
 }

@@ -91,12 +91,46 @@ impl LogLoader<'_> {
                 break;
             }
         }
+        if clean && survey.mismatch.is_none() {
+            // Only a crash explains batches that the manifest does not know. Here a file was put back.
+            survey.mismatch = self.continuation(&survey, expected.epochs.last())?;
+        }
         let has_only_deleted = survey.segments.last().is_none_or(|last| last.batches.end < start);
         if has_only_deleted && survey.mismatch.is_none() {
             survey =
                 Survey { segments: vec![self.segment(start)], end: start, ..Survey::default() };
         }
         Ok(survey)
+    }
+
+    /// The base of the segment file in which a valid batch continues the surveyed log, which ends in `epoch`.
+    fn continuation(
+        &self,
+        survey: &Survey,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, StorageError> {
+        let Some(last) = survey.segments.last() else { return Ok(None) };
+        let has_surplus = survey.surplus.last().is_some_and(|(base, _)| *base == last.base);
+        let has_next =
+            last.size > 0 && self.names.contains(&names::file(survey.end, FileKind::Log));
+        let places =
+            [has_surplus.then_some((last.base, last.size)), has_next.then_some((survey.end, 0))];
+        for (base, position) in places.into_iter().flatten() {
+            let continues = |file: &dyn DiskFile| {
+                let (Scanned::Batch(_, header), true) =
+                    Scanner::whole(file, position, file.len()?).next_checked()?
+                else {
+                    return Ok(false);
+                };
+                Ok(header.base_offset == survey.end && header.leader_epoch >= epoch)
+            };
+            match self.files(base).read_uncached(FileKind::Log, continues) {
+                Ok(true) => return Ok(Some(base)),
+                Err(error) if !error.is_wrong_file() => return Err(error),
+                Ok(false) | Err(_) => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Adds one segment to the survey. Returns false if the log ends in it or before it.

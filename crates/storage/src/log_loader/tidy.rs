@@ -35,7 +35,7 @@ impl LogLoader<'_> {
             self.complete_swap(segment)?;
         }
         for (base, bytes) in &survey.surplus {
-            log_grouped!(warn, self.folder.path.display(), "truncating a torn end after a crash", %base, bytes);
+            log_grouped!(warn, self.folder.path.display(), "truncating bytes that do not continue the log, such as a write that a crash has torn", %base, bytes);
             let file = self.folder.open(&names::file(*base, FileKind::Log), OpenMode::ReadWrite)?;
             file.set_len(file.len()? - bytes)?;
             file.sync()?;
@@ -149,10 +149,10 @@ impl LogLoader<'_> {
         let reason = reason.name();
         match made {
             Ok(stray) => {
-                log_grouped!(warn, stray.path.display(), "set aside the end of a log after a crash", %from, reason);
+                log_grouped!(warn, stray.path.display(), "set aside files that do not continue this log", %from, reason);
             }
             Err(StorageError::NoSpace) => {
-                log_grouped!(error, self.folder.path.display(), "cutting the end of a log after a crash without a copy, since the disk has no room", %from, reason);
+                log_grouped!(error, self.folder.path.display(), "removing files that do not continue this log; the disk has no room to set them aside", %from, reason);
             }
             Err(error) => return Err(error),
         }

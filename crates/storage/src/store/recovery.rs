@@ -202,7 +202,7 @@ pub(super) fn report_missing_folder(path: &Path) {
     log_grouped!(
         error,
         path.display(),
-        "the directory of a partition with records is missing; an in-sync replica will supply them. If other replicas exist but none is in sync, put the directory back and restart the broker"
+        "the directory of a partition with records is missing. A partition with one replica starts again with an empty log; any other gets its records from an in-sync replica. If none is in sync, put the directory back and restart the broker"
     );
 }
 

@@ -53,6 +53,8 @@ pub(crate) struct StoredTable {
     pub(crate) rows: BTreeMap<PartitionId, TableRow>,
     /// The file's length without a torn end, and without the record of a clean shutdown.
     pub(crate) length: u64,
+    /// Like `length`, with the record of a clean shutdown.
+    pub(crate) valid_bytes: u64,
     /// The run that has last written the file.
     pub(crate) run: u64,
     /// The broker epoch, if the file ends with a clean shutdown.
@@ -166,7 +168,13 @@ pub(crate) fn decode(file: &[u8]) -> Result<StoredTable, String> {
     if (at as u64) < sealed_bytes || FORMAT.is_in(&file[at..]) {
         return Err(damaged(at));
     }
-    Ok(StoredTable { rows: replay(changes), length: length as u64, run, stop })
+    Ok(StoredTable {
+        rows: replay(changes),
+        length: length as u64,
+        valid_bytes: at as u64,
+        run,
+        stop,
+    })
 }
 
 /// Applies changes in their order. A map that is built from sorted rows takes half the memory.
@@ -286,7 +294,11 @@ mod tests {
         let woken = TableRow { state: RowState::Awake, ..dormant() };
         let rows = [(id(0), dormant()), (id(1), woken), (id(3), awake())].into();
         let stop = Some(BrokerEpoch(5));
-        assert_eq!(decode(&file), Ok(StoredTable { rows, length: ends[1] as u64, run: 8, stop }));
+        let valid_bytes = file.len() as u64;
+        assert_eq!(
+            decode(&file),
+            Ok(StoredTable { rows, length: ends[1] as u64, valid_bytes, run: 8, stop })
+        );
         for row in [awake(), dormant()] {
             let mut bytes = Vec::new();
             put_row(&mut bytes, id(0), &row);

@@ -65,7 +65,7 @@ pub(crate) fn read(
         return Err(StorageError::corrupt(&file.path, why));
     }
     match codec::decode(&content) {
-        Ok(StoredTable { rows, length, run, stop }) if runs.contains(run) => {
+        Ok(StoredTable { rows, length, run, stop, .. }) if runs.contains(run) => {
             if file.len()? > length {
                 file.set_len(length)?;
                 file.sync()?;

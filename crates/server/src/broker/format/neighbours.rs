@@ -85,7 +85,7 @@ impl Neighbours {
         let (mut all, gone): (Directories, Directories) =
             self.lacking.into_iter().partition(|(_, path)| is_among(unusable, path));
         for (id, path) in gone {
-            tracing::warn!(path = %path.display(), %id, "this node no longer has a directory that it had at its last start; its replicas are fetched again where other brokers have them");
+            tracing::warn!(path = %path.display(), %id, "this node no longer has a directory that it had at its last start; replicas that were not moved to another directory are fetched again where other brokers have them");
         }
         all.extend(in_use.clone());
         let outdated = in_use.values().filter(|path| read_list(disk, path).as_ref() != Some(&all));

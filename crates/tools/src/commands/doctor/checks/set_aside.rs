@@ -81,11 +81,9 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
             "if another replica had them, only remove the folder; otherwise, on that machine, read the \
              records and produce again those that you need",
         ),
-        "unmarked" => (
-            Severity::Note,
-            "after a crash, nothing showed that this last segment belongs to the log",
-            READ,
-        ),
+        "unmarked" => {
+            (Severity::Note, "nothing showed that this last segment belongs to the log", READ)
+        }
         "reassigned" => (Severity::Note, "the partition has moved to other brokers", READ),
         _ => (
             Severity::Note,
