@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace_testkit::admin::NodeId;
@@ -30,22 +30,23 @@ fn filled_cluster(options: Options, assignment: &str) -> Cluster {
     let cluster = Cluster::start(&options.with("log.roll.ms", "1"));
     cluster
         .tool_output(&format!("topics create orders --replica-assignment {assignment}"))
-        .unwrap();
+        .expect("a live cluster");
     cluster.wait_in_sync("orders", MINUTE);
     [0..10, 10..20, 20..30].into_iter().for_each(|numbers| produce(&cluster, numbers));
     let offsets = cluster.folder().join("offsets.json");
     let partition = serde_json::json!({"topic": "orders", "partition": 0, "offset": START});
-    fs::write(&offsets, format!(r#"{{"partitions": [{partition}], "version": 1}}"#)).unwrap();
+    fs::write(&offsets, format!(r#"{{"partitions": [{partition}], "version": 1}}"#))
+        .expect("the folder exists");
     let delete = format!("records delete --offset-json-file {}", offsets.display());
-    cluster.tool_output(&delete).unwrap();
+    cluster.tool_output(&delete).expect("a live cluster");
     cluster
 }
 
 fn expect_records(cluster: &Cluster, expected: Range<u32>) {
     let count = expected.len();
     let line = format!("consume orders --from-beginning --max-messages {count} --timeout-ms 30000");
-    let read = cluster.tool_output(&line).unwrap();
-    let numbers = read.lines().map(|line| line.parse::<u32>().unwrap());
+    let read = cluster.tool_output(&line).expect("a live cluster");
+    let numbers = read.lines().map(|line| line.parse::<u32>().expect("a number"));
     assert_eq!(Vec::from_iter(numbers), Vec::from_iter(expected));
 }
 
@@ -141,11 +142,11 @@ fn a_single_node_is_restored_from_a_backup_that_was_taken_while_it_ran() {
 
 /// Copies the directory of the running node, once its table has the high watermark `end`.
 fn snapshot(cluster: &mut Cluster, name: &str, end: i64) -> PathBuf {
-    let data: &Path = &cluster.node(1).data().to_owned();
-    stored::wait_high_watermark(data, "orders", 0, end);
+    let data = cluster.node(1).data().to_owned();
+    stored::wait_high_watermark(&data, "orders", 0, end);
     let copy = cluster.folder().join(name);
     cluster.pause(1);
-    shell(r#"cp -r "$1" "$2""#, data, &copy);
+    shell(r#"cp -r "$1" "$2""#, &data, &copy);
     cluster.resume(1);
     copy
 }

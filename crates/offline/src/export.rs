@@ -106,7 +106,8 @@ impl Directories {
                 None => unexported.iter().try_for_each(|path| request(&*disk, path)),
             };
             let closed = store.close(report.clean_shutdown.unwrap_or(BrokerEpoch(-1))).await;
-            requested.and(closed.map_err(|error| failed(first, error)))?;
+            requested?;
+            closed.map_err(|error| failed(first, error))?;
         }
         self.hide_files(&*disk)
     }

@@ -261,7 +261,7 @@ fn complete_swaps(folder: &Folder, names: &[String]) -> Result<(), StorageError>
             folder.remove(name)?;
             continue;
         }
-        let replaced = base..last.map_or(base.next(), |last| last.next_offset());
+        let replaced = base..last.map_or_else(|| base.next(), |last| last.next_offset());
         let is_replaced =
             |(old, kind)| replaced.contains(&old) && (old, kind) != (base, FileKind::Snapshot);
         for old in names.iter().filter(|old| names::parse_file(old).is_some_and(is_replaced)) {
