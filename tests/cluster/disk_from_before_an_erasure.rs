@@ -38,7 +38,7 @@ fn remove_files(folder: &Path, prefixes: &[&str]) {
     }
 }
 
-fn expect_erased_at_node_1(cluster: &Cluster) {
+fn expect_erased_log_at_node_1(cluster: &Cluster) {
     cluster.wait_in_sync("orders", MINUTE);
     wait::until("node 1 to lead", MINUTE, || {
         let elected = cluster.admin().elect_preferred("orders", &[0]);
@@ -52,6 +52,10 @@ fn expect_erased_at_node_1(cluster: &Cluster) {
         assert!(!cluster.node(id).output().contains(" an erasure,"), "node {id}");
         assert!(!cluster.node(id).output().contains("before an erasure"), "node {id}");
     }
+}
+
+fn expect_erased_at_node_1(cluster: &Cluster) {
+    expect_erased_log_at_node_1(cluster);
     wait::until("the outdated copy to go", MINUTE, || match findings(cluster) {
         said if said.contains("a repair replaced") => Err(said),
         _ => Ok(()),
@@ -117,7 +121,13 @@ fn a_node_goes_back_to_a_snapshot() {
         } else {
             cluster.start_all()
         }
-        expect_erased_at_node_1(&cluster);
+        if lost.contains(&"manifest") {
+            // Nothing tells which records the folder should have, so the operator decides whether it goes.
+            expect_erased_log_at_node_1(&cluster);
+            assert!(findings(&cluster).contains("which may still have erased keys"));
+        } else {
+            expect_erased_at_node_1(&cluster);
+        }
     }
 }
 

@@ -99,7 +99,8 @@ fn the_directories_of_three_nodes_are_moved_cleaned_and_copied() {
     assert_eq!(replicas::differences(&cluster, "orders"), Vec::<String>::new());
 }
 
-/// A backup reads one file after the other, so its files are from different moments.
+/// A backup reads one file after the other, so its files are from different moments. It lists a folder before it
+/// reads the manifest, so it has no segment that began later.
 #[test]
 fn a_single_node_is_restored_from_a_backup_that_was_taken_while_it_ran() {
     if !Options::three().system.is_millrace() {
@@ -120,8 +121,6 @@ fn a_single_node_is_restored_from_a_backup_that_was_taken_while_it_ran() {
         ("millrace.replicas", 30),
         ("orders-0/manifest", 30),
         ("millrace.replicas orders-0/manifest", 30),
-        // Segments that are newer than the manifest are set aside.
-        ("orders-0/0*", 30),
         ("orders-0/*", 50),
     ];
     let data = cluster.node(1).data().to_owned();

@@ -288,9 +288,9 @@ def nodes_are_rolled_and_one_is_removed(pods: list[Pod], operator: Operator) -> 
 
 def a_broker_in_recovery_lives_but_is_not_ready(pods: list[Pod], _: Operator) -> None:
     pod = pods[3]
-    table = pod.home / "data-1/kafka-log3/millrace.replicas"
-    table.unlink()
-    os.mkfifo(table)  # Recovery waits here as for a slow disk.
+    guard = pod.home / "data-1/kafka-log3/.millrace-replicas"
+    guard.unlink()
+    os.mkfifo(guard)  # Recovery waits here as for a slow disk.
     pod.start()
     pod.wait_for("liveness")
     assert (pod.state(), pod.script("readiness").returncode) == ('200 {"brokerState":2}', 1)

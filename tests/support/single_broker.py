@@ -139,8 +139,8 @@ class Broker:
         """Below which offsets a topic's logs are compacted, by partition."""
         if manifests := glob.glob(f"{self.data}/{topic}-[0-9]*/manifest"):
             printed = run([self.binary, "dump-log", "--files", ",".join(manifests), "-o", "json"])
-            lines = map(json.loads, printed.splitlines())
-            return {line["partition"]: line["compactedEndOffset"] for line in lines if "compactedEndOffset" in line}
+            logs = map(json.loads, printed.splitlines())
+            return {log["partition"]: log["compactedEndOffset"] for log in logs if "compactedEndOffset" in log}
         # Kafka, and Millrace up to 0.4.0.
         try:
             with open(self.data + "/cleaner-offset-checkpoint") as lines:

@@ -59,13 +59,15 @@ pub struct Supervisor {
     stopping: BTreeSet<i32>,
     doubt: Doubt,
     is_identity_damaged: bool,
+    /// Older copies of the metadata may be those of the former disk, which had another identity.
+    has_new_disk: bool,
 }
 
 impl Supervisor {
     /// Notes what a strike has hit.
     pub fn note(&mut self, harm: Harm) {
         self.doubt.is_damaged |= harm.to_metadata || harm.to_identity;
-        self.is_identity_damaged |= harm.to_identity;
+        self.is_identity_damaged |= harm.to_identity || (harm.to_metadata && self.has_new_disk);
     }
 }
 
@@ -154,6 +156,7 @@ impl Run {
             event!("an operator gives broker {} an empty disk", self.plan.wrong);
             self.ledger.lock().count("empty disks from an operator");
             supervisor.doubt.is_damaged = true;
+            supervisor.has_new_disk = true;
             let broker = self.cluster.broker(self.plan.wrong);
             broker.machine.replace_disk(self.rng.random());
             broker.kill();
