@@ -16,6 +16,9 @@ use millrace_tests::{Run, SmallDisk, Workload};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// More deletions than the edits that one block of a manifest holds.
+const DELETABLE_RECORDS: i64 = 2_000;
+
 /// Three brokers, each with a small disk of its own.
 fn on_small_disks() -> (Vec<SmallDisk>, Cluster) {
     let disks: Vec<SmallDisk> = (0..3).map(|_| SmallDisk::of_kilobytes(256 << 10)).collect();
@@ -73,7 +76,10 @@ fn all_disks_full() {
     let admin = run.cluster.admin();
     admin.create_topic(&asked).expect("it can be made");
     run.cluster.wait_in_sync("asked", MINUTE);
-    send_one(&run.cluster.bootstrap(), "asked", 0, b"to delete", "all").expect("there is space");
+    let fill = format!(
+        "producer-perf-test --topic asked --num-records {DELETABLE_RECORDS} --record-size 10 --throughput -1"
+    );
+    run.cluster.tool_output(&fill).expect("there is space");
     run.strike_all(|_| disks.iter().for_each(SmallDisk::fill));
     // No broker has more room than another, and producers get a retriable error.
     wait::until("a refusal", MINUTE, || {
@@ -85,7 +91,7 @@ fn all_disks_full() {
             other => Err(format!("{other:?}")),
         }
     });
-    deletion_is_answered_at_once(&run.cluster);
+    deletion_is_refused_at_once(&run.cluster);
     for id in run.cluster.ids() {
         assert!(run.cluster.node_mut(id).is_running(), "node {id} ended");
     }
@@ -94,20 +100,23 @@ fn all_disks_full() {
     run.finish().expect_sound();
 }
 
-/// The new log start fits into the last block of the manifest, or the operator learns long before the request's
-/// timeout that it does not.
-fn deletion_is_answered_at_once(cluster: &Cluster) {
-    let topic = DeleteRecordsTopic::default()
-        .with_name(StrBytes::from_static_str("asked").into())
-        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+/// New log starts fit into the last block of the manifest for a while. Then one cannot be written, and the operator
+/// learns that long before the request's timeout.
+fn deletion_is_refused_at_once(cluster: &Cluster) {
+    let mut offset = 0;
     // Leaders may still move, since the brokers report their full disks one after the other.
-    wait::until("an answer to the deletion", MINUTE, || {
+    wait::until("a refused deletion", MINUTE, || {
+        offset = DELETABLE_RECORDS.min(offset + 1);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(StrBytes::from_static_str("asked").into())
+            .with_partitions(vec![DeleteRecordsPartition::default().with_offset(offset)]);
+        let request =
+            DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
         let leader = Admin::new(vec![cluster.node(cluster.leader_of("asked", 0)).client_port()]);
         let began = Instant::now();
         let code = leader.ask(&request, 2)?.topics[0].partitions[0].error_code;
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
-        if [0, ResponseError::KafkaStorageError.code()].contains(&code) {
+        if code == ResponseError::KafkaStorageError.code() {
             Ok(())
         } else {
             Err(format!("error code {code}"))

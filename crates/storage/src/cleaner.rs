@@ -29,7 +29,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::agenda::{Duty, NEVER};
-
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::settings::CleanerOptions;
@@ -262,7 +261,6 @@ async fn clean(
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
     let generation = cleaning.generation;
-
     if end > range.first_dirty {
         context.host.tasks.blocking(move || log.note_compacted(end, generation)).await?;
     }

@@ -17,12 +17,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
-
 use crate::closed_unsynced::ClosedUnsynced;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};

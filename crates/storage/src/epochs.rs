@@ -136,7 +136,6 @@ mod tests {
         assert_eq!(cache.entries(), epochs(&[(0, 0), (4, 10)]).entries());
         cache.assign(LeaderEpoch(2), Offset(5));
         assert_eq!(cache.entries(), epochs(&[(0, 0), (2, 5)]).entries());
-
         let mut cache = epochs(&[(3, 0), (5, 100)]);
         cache.assign(LeaderEpoch(3), Offset(50));
         assert_eq!(cache.entries(), epochs(&[(3, 0)]).entries());

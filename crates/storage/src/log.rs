@@ -322,7 +322,6 @@ impl Log {
     /// a lower bound.
     pub fn note_high_watermark(&self, offset: Offset) {
         let mut state = self.state();
-
         state.high_watermark = offset;
         self.publish_unstable(&mut state);
         drop(state);

@@ -222,7 +222,6 @@ impl Segment {
                 }
             }
             let mut end = self.base;
-
             let torn = Scanner::headers(file, indexed, size).for_each(|header| {
                 end = header.next_offset();
                 // Right for the last batch, which comes last.

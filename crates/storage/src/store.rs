@@ -40,7 +40,6 @@ use crate::legacy;
 use crate::log::{Log, LogMode};
 use crate::names::{self, DELETED_DIRECTORY, LogName, STRAY_DIRECTORY};
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
-
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;

@@ -14,7 +14,6 @@ use std::ops::Bound;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, Uuid};
 
 use crate::agenda::NEVER;
-
 use crate::names::LogName;
 use crate::settings::LogSettings;
 
@@ -52,7 +51,6 @@ impl Table {
         let mut table = Table {
             rows: BTreeMap::new(),
             queue: Vec::new(),
-
             missing: BTreeSet::new(),
             suspects: BTreeMap::new(),
             sums: DormantSums::default(),
@@ -234,7 +232,6 @@ impl Table {
         self.encoded_bytes += codec::row_bytes(row);
         if row.is_asleep() {
             self.sums.logs += 1;
-
             self.sums.bytes += row.size_bytes;
             self.sums.segments += u64::from(row.segments);
             let earliest = &mut self.earliest_due[usize::from(row.compacts)];
@@ -249,7 +246,6 @@ impl Table {
         self.encoded_bytes -= codec::row_bytes(&row);
         if row.is_asleep() {
             self.sums.logs -= 1;
-
             self.sums.bytes -= row.size_bytes;
             self.sums.segments -= u64::from(row.segments);
         } else if row.state == RowState::Missing {

@@ -82,7 +82,6 @@ impl SegmentVerifier {
             offsets: OffsetCheck::default(),
             last: BatchPosition { offset: expected, position: 0 },
             passed: 0,
-
             found: Vec::new(),
             open: false,
             has_surplus: false,
@@ -376,7 +375,6 @@ impl SegmentVerifier {
         let Some(place) = state.place_of(&self.segment.files) else { return };
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
-
         state.segments[place].has_surplus = self.has_surplus;
         state.segments[place].behind_deleted_damage =
             state.damages.search_from(self.segment.base(), log_start);

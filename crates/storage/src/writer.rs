@@ -146,7 +146,6 @@ impl Writer {
             directory,
             dirty: Default::default(),
             stalled: Default::default(),
-
             busy: false,
             checked_space_at: None,
             writeback,
@@ -180,7 +179,6 @@ impl Writer {
                 Job::Prepare(log, reply) => idle.push((log, reply)),
                 Job::Release(log) => {
                     self.syncs.finish();
-
                     self.release_dormant(&log);
                 }
                 other => {
@@ -192,7 +190,6 @@ impl Writer {
         self.begin_commit(group);
         if !idle.is_empty() {
             self.syncs.finish();
-
             self.prepare(idle);
         }
         if self.stalled.is_empty() {

@@ -231,7 +231,9 @@ fn set_numbers(replica: &Replica, required: u32, newest: u32) {
 
 /// Takes the log through the first erasure of its topic, for a key that it has or lacks.
 async fn erase(replica: &Replica, key: u32) {
-    let (id, order, key) = (replica.id(), Uuid([3; 16]), key.to_be_bytes());
+    let id = replica.id();
+    let order = Uuid([3; 16]);
+    let key = key.to_be_bytes();
     let digests = [erasure_digest(order, &key)].into();
     let keys = ErasedKeys { digests, fingerprints: [key_fingerprint(id.topic.0, &key)].into() };
     let end = ErasureEnd { epoch: LeaderEpoch(100), offset: Offset(100) };

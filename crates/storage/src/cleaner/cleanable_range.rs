@@ -38,7 +38,6 @@ impl Range {
 /// The range of a log; may wait for the disk. `None` if the log cannot be compacted now.
 pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageError> {
     let generation = log.state().generation;
-
     let state = log.state();
     if state.mode != LogMode::Open || log.is_offline() {
         return Ok(None);

@@ -51,7 +51,6 @@ impl CleanedSegment {
             buffer: BytesMut::new(),
             unsynced: 0,
             handed_over: 0,
-
             dropped: None,
             dropped_marker: false,
             dropped_end: Offset::ZERO,
@@ -70,7 +69,6 @@ impl CleanedSegment {
             return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
-
         aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
         self.dropped = None;

@@ -200,7 +200,6 @@ impl SegmentPass {
         let replacement = Replacement {
             log,
             segment,
-
             replaced: vec![source],
             generation,
             dropped_marker: false,

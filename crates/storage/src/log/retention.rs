@@ -13,7 +13,6 @@ use millrace_model::{Planted, Timestamp};
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
-
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;

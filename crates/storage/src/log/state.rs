@@ -13,9 +13,7 @@ use tokio::time::Instant;
 
 use super::Bounds;
 use crate::batch::{self, Header};
-
 use crate::damaged_ranges::DamagedRanges;
-
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
@@ -207,10 +205,8 @@ impl LogState {
             log_start,
             log_end,
             written_end: log_end,
-
             durable_end: log_end,
             synced_end: log_end,
-
             high_watermark: log_start,
             durable_log_start: log_start,
             segments,

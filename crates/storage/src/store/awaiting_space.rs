@@ -13,7 +13,6 @@ use super::open::PartitionDirectory;
 use super::{OpenDirectory, Store, StoreInner, recovery};
 use crate::directory::{Closed, Directory};
 use crate::error::StorageError;
-use crate::log::Log;
 use crate::log_loader::LoadParams;
 
 /// Shortest time between two attempts, since each may scan a log from its recovery point on.
@@ -135,14 +134,7 @@ impl StoreInner {
             directory.sync_all()?;
         }
         let topic = named.key.0.clone();
-        let log = Log::new(
-            id,
-            topic,
-            directory.clone(),
-            open.writer.clone(),
-            loaded.state,
-            loaded.manifest,
-        );
+        let log = open.new_log(id, topic, loaded.state, loaded.manifest);
         log.verify_suspects(&loaded.suspects);
         let mut logs = self.logs.write();
         if let Some(other) = logs.get(&id) {

@@ -17,7 +17,6 @@ use crate::verdict;
 
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
-
 use crate::strays::Stray;
 use crate::text_files;
 

@@ -13,9 +13,7 @@ use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 use super::open_failures::GiveUp;
 use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
-
 use crate::directory::Directory;
-
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
@@ -26,7 +24,6 @@ use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::TableRow;
-
 use crate::writer::Reply;
 
 /// Most makers of a store. More threads only wait for each other in the file system.
@@ -105,6 +102,19 @@ impl Makers {
     pub(super) fn of(&self, topic: &TopicName, index: i32) -> &Worker<MakerJob> {
         let hash = crc32c::crc32c(topic.as_str().as_bytes()).wrapping_add(index.cast_unsigned());
         &self.0[hash as usize % self.0.len()]
+    }
+}
+
+impl OpenDirectory {
+    /// A log in this directory. The store does not know it yet.
+    pub(super) fn new_log(
+        &self,
+        id: PartitionId,
+        topic: TopicName,
+        state: LogState,
+        manifest: ManifestFile,
+    ) -> Arc<Log> {
+        Log::new(id, topic, self.directory.clone(), self.writer.clone(), state, manifest)
     }
 }
 
@@ -201,7 +211,7 @@ impl StoreInner {
             }
         })?;
         open.directory.note_unsynced_log(&state.directory_unsynced);
-        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state, manifest);
+        let log = open.new_log(id, topic, state, manifest);
         let mut logs = self.logs.write();
         if self.closed.load(Ordering::SeqCst) {
             return Err(StorageError::closed());

@@ -19,7 +19,6 @@ use super::{
     twins,
 };
 use crate::agenda::Agenda;
-
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
@@ -128,13 +127,11 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
         tags_snapshots: AtomicBool::new(false),
-
         keeps_tiered: AtomicBool::new(false),
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
         erasures: Default::default(),
-
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
@@ -166,7 +163,6 @@ impl Opening {
     /// Locks all directories and opens their logs.
     async fn recover(&mut self, context: &Arc<StoreContext>) -> Result<(), StorageError> {
         let mut locked = Vec::new();
-
         for wanted in &context.options.directories {
             let path = wanted.path.clone();
             let id = wanted.id;
@@ -304,7 +300,6 @@ fn lock_directory(
         table_lags: AtomicBool::new(false),
         logs: Mutex::default(),
         reserved_logs: AtomicUsize::new(0),
-
         agenda: Agenda::default(),
         kept: Mutex::default(),
         has_logs_awaiting_space: AtomicBool::new(false),

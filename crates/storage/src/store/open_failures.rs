@@ -9,7 +9,6 @@ use tokio::sync::oneshot;
 
 use super::making::MakerJob;
 use super::{Store, StoreInner};
-
 use crate::directory::{Closed, Directory};
 use crate::error::{IfExists, OpenFailure, StorageError};
 use crate::names::{self, LogName, STRAY_DIRECTORY};

@@ -9,7 +9,6 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
-
 use millrace_model::PartitionId;
 
 use super::StoreInner;

@@ -11,7 +11,6 @@ use millrace_model::{Offset, Timestamp};
 
 use super::{Store, StoreInner};
 use crate::agenda::NEVER;
-
 use crate::error::StorageError;
 use crate::log::{IdleMark, Log, LogMode};
 use crate::table::{self, RowState, TableRow};

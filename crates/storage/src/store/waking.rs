@@ -115,14 +115,7 @@ impl StoreInner {
         };
         loaded.state.settings = Arc::new(job.settings.clone());
         let topic = row.topic.clone();
-        let log = Log::new(
-            id,
-            topic,
-            directory.clone(),
-            open.writer.clone(),
-            loaded.state,
-            loaded.manifest,
-        );
+        let log = open.new_log(id, topic, loaded.state, loaded.manifest);
         loaded.suspects.extend(directory.table.lock().suspects(id).into_iter().flatten());
         log.verify_suspects(&loaded.suspects);
         let mut table = directory.table.lock();
@@ -278,14 +271,7 @@ impl StoreInner {
                 if state.log_end == row.log_end =>
             {
                 state.mode = LogMode::Dormant;
-                let log = Log::new(
-                    id,
-                    row.topic,
-                    directory.clone(),
-                    open.writer.clone(),
-                    state,
-                    manifest,
-                );
+                let log = open.new_log(id, row.topic, state, manifest);
                 self.inspected.lock().insert(id, log.weak());
                 Ok(log)
             }

@@ -3,7 +3,6 @@
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::agenda::NEVER;
-
 use crate::names::LogName;
 use crate::settings::LogSettings;
 

@@ -13,7 +13,6 @@ use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::writeback::Treatment;
 use super::{Evictable, Writer, dirty_keys, manifest_key};
 use crate::checkpoints;
-
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
 use crate::log::key_indexer::completes_run;

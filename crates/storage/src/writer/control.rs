@@ -6,13 +6,11 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
-
 use millrace_host::disk::OpenMode;
 use millrace_model::{LeaderEpoch, Offset};
 
 use super::{Writer, dirty_keys};
 use crate::batch;
-
 use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
@@ -178,7 +176,6 @@ impl Writer {
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
-
         let retired = state.retire_from(place);
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
@@ -213,7 +210,6 @@ impl Writer {
         state.segments.push(active);
         state.producers = loaded.producers;
         state.snapshot_end = loaded.snapshot;
-
         state.has_doubtful_producers = !loaded.suspects.is_empty();
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
@@ -331,7 +327,6 @@ impl Writer {
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
         let files = retired[0].sibling(base);
-
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
 
@@ -367,7 +362,6 @@ impl Writer {
     fn drop_segments(&mut self, log: &Log) -> Vec<Arc<SegmentFiles>> {
         self.directory.closed_unsynced.lock().remove(log.number);
         self.stalled.remove(&log.number);
-
         let mut state = log.state();
         let retired = state.retire_from(0);
         let mut pending = std::mem::take(&mut state.pending);

@@ -7,7 +7,6 @@ use millrace_host::Worker;
 use millrace_model::{Offset, Planted};
 
 use super::{Job, Reply, Writer};
-
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::log::{Log, LogMode};

@@ -21,7 +21,6 @@ use crate::log::{Log, LogLocation, LogMode};
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, DELETED_DIRECTORY};
 use crate::segment_files::SegmentFiles;
-
 use crate::trash;
 
 /// Most bytes of batches that the last step copies. Compaction may have replaced copied segments.
@@ -67,7 +66,6 @@ impl Writer {
             return Err(StorageError::Busy);
         }
         log.write_index(active)?;
-
         copy.complete(&log.folder(), &segments)?;
         let future = &copy.target;
         let mut manifest = ManifestFile::default();
@@ -125,7 +123,6 @@ impl Writer {
         self.directory.closed_unsynced.lock().remove(log.number);
         self.close_all_files(log, &old_segments);
         old_folder.retire();
-
         let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);
         let aside = self.directory.rename(&old_folder.path, aside);
         match aside.and_then(|aside| self.directory.sync_names().map(|()| aside)) {
