@@ -149,6 +149,27 @@ impl Definition {
         &self.normal_form
     }
 
+    /// A text that is equal for two schemas exactly if Confluent's registry takes them for one version of a subject.
+    pub fn identity(&self) -> String {
+        match &self.types {
+            Types::Avro(_) => self.normal_form.clone(),
+
+            Types::Protobuf(_) | Types::Json(_) => self.text.clone(),
+        }
+    }
+
+    /// A text that is equal for two schemas exactly if Millrace 0.4.0 took them for one version of a subject.
+    /// That release ignored spaces, comments, the order of attributes, and how names are qualified.
+    pub fn legacy_identity(&self) -> String {
+        match &self.types {
+            Types::Avro(_) => self.normal_form.clone(),
+
+            Types::Protobuf(_) => self.normal_form.clone(),
+
+            Types::Json(schema) => schema.json().print(Style::Sorted),
+        }
+    }
+
     /// The descriptor of a valid Protobuf file, in Base64.
     pub fn serialized(&self) -> Option<String> {
         self.descriptor.as_ref().map(|bytes| STANDARD.encode(bytes))
