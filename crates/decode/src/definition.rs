@@ -253,6 +253,13 @@ impl Definition {
         schema.unchecked()
     }
 
+    /// The full name of a Protobuf message whose nested messages get different indexes from different
+    /// clients. The text has a `map<K, V>` before a nested message, and only some clients count its entry.
+    pub fn index_ambiguity(&self) -> Option<String> {
+        let Types::Protobuf(schema) = &self.types else { return None };
+        schema.index_ambiguity.clone()
+    }
+
     /// The messages at the top of a Protobuf file; none for other schemas.
     pub fn message_names(&self) -> Vec<&str> {
         let Types::Protobuf(schema) = &self.types else { return Vec::new() };

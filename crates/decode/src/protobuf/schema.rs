@@ -34,6 +34,8 @@ pub struct Schema {
     /// The messages at the top of the file.
     pub(super) top_level: Vec<usize>,
     pub(super) package: String,
+    /// The first message of the file in which a map precedes a nested message.
+    pub index_ambiguity: Option<String>,
 }
 
 #[derive(Default)]
@@ -190,6 +192,7 @@ impl Linker {
     fn add_file(&mut self, file: FileDescriptorProto) -> Result<(), SchemaError> {
         let package = full_name("", file.package())?;
         self.is_proto3 = file.syntax() == "proto3";
+        self.schema.index_ambiguity = None;
         self.schema.top_level = self.add_types(&package, file.message_type, file.enum_type)?;
         let extensions = file.extension.into_iter().map(|field| declare(field, self.is_proto3));
         self.pending.push((package.clone(), None, extensions.collect()));
@@ -219,6 +222,13 @@ impl Linker {
             let full_name = full_name(scope, declared.name())?;
             let is_map_entry = is_map_entry(&declared);
             let nested_count = declared.nested_type.len();
+            let is_entry = |inner: &&DescriptorProto| {
+                inner.options.as_ref().is_some_and(|set| set.map_entry())
+            };
+            let mut rest = declared.nested_type.iter().skip_while(|inner| !is_entry(inner));
+            if rest.any(|inner| !is_entry(&inner)) {
+                self.schema.index_ambiguity.get_or_insert_with(|| full_name.clone());
+            }
             let nested = self.add_types(&full_name, declared.nested_type, declared.enum_type)?;
             let id = self.schema.messages.len();
             // The parser makes an entry for each `map<K, V>`, which the text does not declare.
