@@ -1,4 +1,4 @@
-"""Random Avro schemas and records, with fastavro as the judge."""
+"""Random Avro records, with fastavro as the judge. test_avro_java.py judges schemas."""
 import io, json
 from random import Random
 from typing import Any
@@ -37,28 +37,6 @@ def any_field(dice: Random, depth: int) -> dict[str, Any]:
     return field | {"type": union(["null", field["type"]]), "default": None} if dice.random() < 0.3 else field
 
 
-def evolved(dice: Random, schema: Any) -> Any:
-    """A next version, which may or may not read this one."""
-    if dice.random() < 0.15:
-        return dice.choice([any_type(dice, 0), union([any_type(dice, 0), schema])])
-    if isinstance(schema, list):
-        return union([evolved(dice, branch) for branch in reversed(schema) if dice.random() < 0.9])
-    if isinstance(schema, str):
-        return dice.choice([schema, {"int": "long", "long": "float", "float": "double", "string": "bytes"}.get(schema, schema)])
-    changed = {key: evolved(dice, value) if key in ("items", "values") else value for key, value in schema.items()}
-    match schema["type"]:
-        case "record":
-            kept = [renamed(dice, {"name": field["name"], "type": evolved(dice, field["type"])}) for field in schema["fields"] if dice.random() < 0.9]
-            changed["fields"] = kept[::-1] + [any_field(dice, 0)] * (dice.random() < 0.2)
-        case "enum": changed |= dice.choice([{"symbols": list("CBA")}, {"symbols": list("AB")}, {"symbols": ["A"], "default": "A"}])
-        case "fixed": changed["size"] = dice.choice([2, 2, 3])
-    return renamed(dice, changed) if "name" in changed else changed
-
-
-def renamed(dice: Random, part: dict[str, Any]) -> dict[str, Any]:
-    return part | {"name": part["name"] + "x", "aliases": dice.choice([[], [part["name"]]])} if dice.random() < 0.1 else part
-
-
 def any_value(dice: Random, schema: Any) -> tuple[Any, Any]:
     """A value as fastavro takes it, and in the JSON encoding of the specification."""
     if isinstance(schema, list):
@@ -78,29 +56,6 @@ def written(schema: Any, value: Any) -> bytes:
     out = io.BytesIO()
     fastavro.schemaless_writer(out, schema, value)
     return out.getvalue()
-
-
-def reads(reader: Any, writer: Any, records: set[bytes]) -> bool:
-    try:
-        for record in records:
-            fastavro.schemaless_reader(io.BytesIO(record), writer, reader)
-    except fastavro.read.SchemaResolutionError:
-        return False
-    return True
-
-
-def test_fastavro_reads_old_records_where_schemas_are_called_compatible(registry: Registry, dice: Random) -> None:
-    verdicts = []
-    for _ in cases(40):
-        writer = any_type(dice, 3, "record")
-        readers = [evolved(dice, writer) for _ in range(6)]
-        records = {written(writer, any_value(dice, writer)[0]) for _ in range(40)}
-        for reader, is_compatible in zip(readers, registry.can_read("AVRO", readers, writer)):
-            verdicts.append((is_compatible, reads(reader, writer, records)))
-            assert verdicts[-1] != (True, False), json.dumps([reader, writer])
-    assert verdicts.count((True, True)) > len(verdicts) / 6
-    # The records may miss the one branch that a refused reader lacks.
-    assert verdicts.count((False, True)) < verdicts.count((False, False)) / 10
 
 
 def test_json_becomes_the_bytes_of_fastavro_and_only_those_are_valid(registry: Registry, dice: Random) -> None:

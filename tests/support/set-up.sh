@@ -20,6 +20,7 @@ TOOLS
   if wanted gateways; then printf '%s\n' "${CHROMIUM:-chromium} chromium" 'curl curl' 'mosquitto_pub mosquitto-clients' 'venv python3-venv'; fi
   if wanted gateways; then printf '%s\n' '/usr/sbin/mosquitto mosquitto' 'npm npm'; fi
   if any_wanted schemas serializers; then echo venv python3-venv; fi
+  if wanted schemas; then printf '%s\n' 'javac default-jdk-headless' 'mvn maven'; fi
   if wanted serializers; then echo npm npm; fi
   if wanted stores; then echo npm npm; fi
   if wanted_old_kafka; then printf '%s\n' 'java default-jdk-headless' 'mvn maven'; fi
@@ -178,19 +179,23 @@ set_up_serializers() {
   say "installing Confluent's client for JavaScript into $cache/schemas-js"
   npm install --prefix "$cache/schemas-js" --silent --no-audit --no-fund --ignore-scripts @confluentinc/schemaregistry@1.10.1
 }
-# Kafka 2.1.1 runs on Java 8, which Debian lacks. Maven uses Debian's Java; with -C a wrong checksum is an error.
+# Maven uses Debian's Java; with -C a wrong checksum is an error.
+set_up_jars() { # FOLDER POM
+  local jars=$cache/$1 pom=$2 sum
+  sum=$(cksum <"$pom")
+  [[ ! -f $jars/.complete || $(<"$jars/.complete") != "$sum" ]] || return 0
+  say "installing the jars of $pom into $jars"
+  rm -rf "$jars"
+  mvn -B -C -U -q -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
+    -DincludeScope=runtime -DoutputDirectory="$(realpath -m "$jars")" </dev/null && echo "$sum" >"$jars/.complete"
+}
+# Kafka 2.1.1 runs on Java 8, which Debian lacks.
 set_up_old_kafka() {
-  local jars=$cache/old-kafka pom=tests/stores/pom.xml sum
   if [[ ! -x $cache/java-8/bin/java ]]; then
     say "installing Java 8 into $cache/java-8"
     micromamba create -q -y -p "$cache/java-8" -c conda-forge openjdk=8 || return
   fi
-  sum=$(cksum <"$pom")
-  [[ ! -f $jars/.complete || $(<"$jars/.complete") != "$sum" ]] || return 0
-  say "installing Kafka 2.1.1 into $jars"
-  rm -rf "$jars"
-  mvn -B -C -U -q -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
-    -DincludeScope=runtime -DoutputDirectory="$(realpath -m "$jars")" </dev/null && echo "$sum" >"$jars/.complete"
+  set_up_jars old-kafka tests/stores/pom.xml
 }
 # Gets all that the wanted parts need before the first of them runs, so that what is missing is said at once.
 set_up() {
@@ -209,6 +214,7 @@ set_up() {
   set_up_python lint-venv tests/support/lint-requirements.txt lint console gateways schemas
   set_up_python gateways-venv tests/gateways/requirements.txt gateways
   if wanted serializers; then set_up_serializers || give_up "it needs Go, and npm must install @confluentinc/schemaregistry" serializers; fi
+  if wanted schemas; then set_up_jars avro tests/schemas/avro/pom.xml || give_up "Maven must install Apache Avro" schemas; fi
   set_up_python schemas-venv tests/schemas/requirements.txt schemas serializers
   set_up_python console-venv tests/console/requirements.txt console
   set_up_python venv tests/compat/requirements.txt "${with_clients[@]}" stores

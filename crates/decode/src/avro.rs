@@ -6,6 +6,9 @@
 
 mod compatible;
 mod encode;
+mod jackson;
+mod legacy;
+mod logical;
 mod print;
 mod schema;
 mod strict;
@@ -13,7 +16,8 @@ mod validate;
 
 pub use self::compatible::cannot_read;
 pub use self::encode::encode;
-pub use self::print::print;
+pub use self::legacy::legacy_identity;
+pub use self::print::{identity, texts};
 pub use self::schema::Schema;
 use self::schema::{BytesMeaning, IntegerMeaning, Type, TypeId};
 pub use self::strict::check;

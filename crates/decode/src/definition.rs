@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::document::{Document, Style, Wrong};
 use crate::error::{DecodeError, Misfit, SchemaError};
 use crate::input::Input;
-use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES};
+use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES};
 use crate::registry::{Sources, split_header, split_record_header};
 use crate::source::{Checks, Notation, Referenced, total_bytes};
 use crate::steps::Steps;
@@ -115,7 +115,8 @@ impl Definition {
                 if checks == Checks::Strict {
                     avro::check(&schema)?;
                 }
-                (styles.map(|style| avro::print(&schema, style)), None, Types::Avro(schema))
+                let max_bytes = MAX_SCHEMA_BYTES - (source_bytes - text.len());
+                (avro::texts(&schema, max_bytes), None, Types::Avro(schema))
             }
             SchemaType::Protobuf => {
                 let file = protobuf::File::parse(text, references, checks)?;
@@ -152,7 +153,7 @@ impl Definition {
     /// A text that is equal for two schemas exactly if Confluent's registry takes them for one version of a subject.
     pub fn identity(&self) -> String {
         match &self.types {
-            Types::Avro(_) => self.normal_form.clone(),
+            Types::Avro(schema) => avro::identity(schema),
 
             Types::Protobuf(_) | Types::Json(_) => self.text.clone(),
         }
@@ -162,7 +163,7 @@ impl Definition {
     /// That release ignored spaces, comments, the order of attributes, and how names are qualified.
     pub fn legacy_identity(&self) -> String {
         match &self.types {
-            Types::Avro(_) => self.normal_form.clone(),
+            Types::Avro(schema) => avro::legacy_identity(schema),
 
             Types::Protobuf(_) => self.normal_form.clone(),
 

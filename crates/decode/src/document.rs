@@ -41,7 +41,12 @@ pub enum Wrong<'a> {
 
 impl<'a> Document<'a> {
     pub fn parse(text: Cow<'a, str>) -> Result<Document<'a>, SchemaError> {
-        Ok(Document { tokens: scan::scan(&text)?, text })
+        Ok(Document { tokens: scan::scan(&text, false)?, text })
+    }
+
+    /// Reads a schema that may have `//` and `/* */` comments.
+    pub fn with_comments(text: &str) -> Result<Document<'static>, SchemaError> {
+        Ok(Document { tokens: scan::scan(text, true)?, text: text.to_owned().into() })
     }
 
     pub fn of_schema(text: &str) -> Result<Document<'static>, SchemaError> {

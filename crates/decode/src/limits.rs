@@ -28,6 +28,10 @@ pub(crate) const MAX_COORDINATOR_BYTES: usize = 1 << 20;
 /// The length of a type's full name. Each use of a type compares such names.
 pub(crate) const MAX_NAME_BYTES: usize = 512;
 
+/// The aliases of an Avro schema's types, each counted as the full name of its type. Printing gives
+/// each alias its namespace.
+pub(crate) const MAX_ALIAS_BYTES: usize = 8 << 20;
+
 /// The parts of a Protobuf name. Each use of a type searches that many scopes.
 pub(crate) const MAX_NAME_PARTS: usize = 24;
 

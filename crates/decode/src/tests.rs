@@ -1,5 +1,6 @@
 //! Records of the real libraries, and formats without a schema.
 
+mod avro_texts;
 mod compatibility;
 mod definitions;
 mod limits;

@@ -29,16 +29,6 @@ pub fn encode<'a>(
     encoder.value(schema.root, json, 0)
 }
 
-/// Whether `json` is a default for the type `id`.
-pub fn check_default<'a>(
-    schema: &'a Schema,
-    id: TypeId,
-    json: Json<'a>,
-    steps: &mut Steps,
-) -> Outcome<'a> {
-    Encoder { schema, notation: None, steps, bytes: &mut Vec::new() }.value(id, json, 0)
-}
-
 struct Encoder<'a, 'b> {
     schema: &'a Schema,
     /// `None` within a default, which has the standard notation but never names a branch.

@@ -7,11 +7,15 @@ use std::collections::BTreeMap;
 
 use crate::document::{Document, Json, Shape};
 use crate::error::SchemaError;
-use crate::limits::MAX_NAME_BYTES;
+use crate::limits::{MAX_ALIAS_BYTES, MAX_NAME_BYTES};
 use crate::source::Referenced;
 
 pub const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "string", "bytes"];
+
+/// The attributes of a type that Apache Avro does not keep as properties, whatever the type is.
+const RESERVED: [&str; 10] =
+    ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
 
 /// An index of [`Schema::types`].
 pub type TypeId = usize;
@@ -27,8 +31,14 @@ pub struct Schema {
     pub(super) root: TypeId,
     /// The names of records, enums and fixed types.
     pub(super) names: BTreeMap<TypeId, Name>,
+    /// The last definition of each full name.
+    pub(super) definitions: BTreeMap<String, TypeId>,
     /// Where each type is written, in ascending order.
     pub(super) places: Vec<Place>,
+    /// The type that each reference has at its top.
+    pub(super) referenced: Vec<TypeId>,
+    /// The first of the schema's own uses of a name that only Millrace resolves.
+    pub(super) unreachable_use: Option<TypeId>,
     documents: Vec<Document<'static>>,
 }
 
@@ -56,6 +66,8 @@ pub enum Type {
 
 pub struct Name {
     pub full: String,
+    /// The first type of this full name. A schema may repeat a definition.
+    pub first: TypeId,
     /// As they are written.
     pub aliases: Vec<String>,
 }
@@ -90,7 +102,8 @@ pub enum BytesMeaning {
 #[derive(Default)]
 struct Parser {
     schema: Schema,
-    definitions: BTreeMap<String, TypeId>,
+    /// What the aliases so far count towards [`MAX_ALIAS_BYTES`].
+    alias_bytes: usize,
     /// The types that wait for the definition of a name, each with the record around it.
     uses: Vec<(TypeId, Option<TypeId>)>,
 }
@@ -102,24 +115,45 @@ impl Schema {
         for source in references.iter().chain([&Referenced { name: "", text }]) {
             parser.add_document(source.text).map_err(|error| error.within(source.name))?;
         }
-        let Parser { mut schema, definitions, uses } = parser;
+        let Parser { mut schema, uses, .. } = parser;
+        schema.referenced.truncate(references.len());
         for (id, outer) in uses {
-            let json = schema.json(schema.places[id]);
+            let json = schema.source(id);
             let name = type_name(json)?;
-            // Java's parser also tries the name without a namespace.
-            let found = definitions.get(&qualified(&name, schema.namespace(outer)));
-            let Some(found) = found.or_else(|| definitions.get(&*name)) else {
+            let in_namespace = schema.definitions.get(&qualified(&name, schema.namespace(outer)));
+            // Java's parser also tries the name without a namespace, among the types it has read.
+            let bare = schema.definitions.get(&*name);
+            let known_bare = bare.filter(|bare| schema.is_defined_before(**bare, id));
+            let earlier = in_namespace.filter(|found| schema.names[found].first < id);
+            let reachable = earlier.or(known_bare).or(in_namespace);
+            let is_unreachable = reachable.is_none() || name.starts_with('.');
+            let Some(found) = reachable.or(bare) else {
                 let why = format!("the type {name} is not defined; define it, or add a reference");
                 let source = references.get(schema.places[id].0);
                 return Err(json.invalid(why).within(source.map_or("", |source| source.name)));
             };
             schema.types[id] = Type::Named(*found);
+            if is_unreachable && id >= schema.root {
+                schema.unreachable_use.get_or_insert(id);
+            }
         }
         Ok(schema)
     }
 
     pub(super) fn json(&self, place: Place) -> Json<'_> {
         self.documents[place.0].at(place.1)
+    }
+
+    /// The JSON that defines or names a type.
+    pub(super) fn source(&self, id: TypeId) -> Json<'_> {
+        self.json(self.places[id])
+    }
+
+    /// Whether a named type is written in another document than the type `user`, or ends before it.
+    pub(super) fn is_defined_before(&self, definition: TypeId, user: TypeId) -> bool {
+        let first = self.names[&definition].first;
+        let (document, index) = self.places[first];
+        document != self.places[user].0 || index + self.source(first).size() <= self.places[user].1
     }
 
     /// The definition that a type stands for.
@@ -148,7 +182,7 @@ impl Schema {
     /// About the bytes of memory that do not follow from the size of the text.
     pub fn weight(&self) -> usize {
         let names: usize = self.names.values().map(|name| name.full.len()).sum();
-        names + self.types.len() * size_of::<Type>()
+        2 * names + self.types.len() * size_of::<Type>()
     }
 
     fn namespace(&self, record: Option<TypeId>) -> &str {
@@ -156,10 +190,18 @@ impl Schema {
     }
 }
 
+impl Type {
+    /// Whether Apache Avro keeps an attribute of this type as a property, such as `logicalType`.
+    pub fn has_property(&self, key: &str) -> bool {
+        !(RESERVED.contains(&key) || key == "default" && matches!(self, Type::Enum { .. }))
+    }
+}
+
 impl Parser {
     fn add_document(&mut self, text: &str) -> Result<(), SchemaError> {
-        let document = Document::of_schema(text)?;
+        let document = Document::with_comments(text)?;
         self.schema.root = self.add(document.root(), None)?;
+        self.schema.referenced.push(self.schema.root);
         self.schema.documents.push(document);
         Ok(())
     }
@@ -217,8 +259,14 @@ impl Parser {
             let why = json.invalid(format!("a name has over {MAX_NAME_BYTES} bytes"));
             return Err(SchemaError::too_large(why));
         }
-        self.definitions.insert(full.clone(), id);
-        self.schema.names.insert(id, Name { full, aliases: aliases(json) });
+        let aliases = aliases(json);
+        self.alias_bytes += aliases.len() * full.len();
+        if self.alias_bytes > MAX_ALIAS_BYTES {
+            return Err(SchemaError::too_large(json.invalid("the types have too many aliases")));
+        }
+        let previous = self.schema.definitions.insert(full.clone(), id);
+        let first = previous.map_or(id, |previous| self.schema.names[&previous].first);
+        self.schema.names.insert(id, Name { full, first, aliases });
         Ok(())
     }
 
@@ -252,15 +300,20 @@ impl Parser {
 
 /// The full name that `name` means within `namespace`.
 pub fn qualified(name: &str, namespace: &str) -> String {
-    match name.rsplit_once('.').unwrap_or((namespace, name)) {
+    match split_within(name, namespace) {
         ("", name) => name.to_owned(),
         (namespace, name) => format!("{namespace}.{name}"),
     }
 }
 
+/// The namespace that `name` has within `namespace`, and the rest of the name.
+pub fn split_within<'a>(name: &'a str, namespace: &'a str) -> (&'a str, &'a str) {
+    name.rsplit_once('.').unwrap_or((namespace, name))
+}
+
 /// The namespace of a full name, and the rest.
 pub fn split_name(full: &str) -> (&str, &str) {
-    full.rsplit_once('.').unwrap_or(("", full))
+    split_within(full, "")
 }
 
 fn type_name(json: Json<'_>) -> Result<Cow<'_, str>, SchemaError> {

@@ -33,13 +33,17 @@ enum Problem {
 struct Scanner<'a> {
     bytes: &'a [u8],
     at: usize,
+    allows_comments: bool,
     tokens: Vec<Token>,
 }
 
-pub fn scan(text: &str) -> Result<Vec<Token>, SchemaError> {
+/// Comments may stand before and within the value, but not after it, as in Apache Avro's parser.
+pub fn scan(text: &str, allows_comments: bool) -> Result<Vec<Token>, SchemaError> {
     let tokens = Vec::with_capacity(text.len().min(1_024) / 8);
-    let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, tokens };
-    let problem = match scanner.value(0) {
+    let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, allows_comments, tokens };
+    let outcome = scanner.value(0);
+    scanner.allows_comments = false;
+    let problem = match outcome {
         Ok(()) if scanner.peek().is_none() => return Ok(scanner.tokens),
         Ok(()) => Problem::Expected("the end of the text"),
         Err(problem) => problem,
@@ -59,10 +63,23 @@ pub fn scan(text: &str) -> Result<Vec<Token>, SchemaError> {
 }
 
 impl Scanner<'_> {
-    /// The next byte that is no space.
+    /// The next byte that is no space and no comment.
     fn peek(&mut self) -> Option<u8> {
-        while self.skip(b" \t\r\n") {}
+        while self.skip(b" \t\r\n") || self.allows_comments && self.skip_comment() {}
         self.bytes.get(self.at).copied()
+    }
+
+    /// A comment without its end is not skipped, so the error names its beginning.
+    fn skip_comment(&mut self) -> bool {
+        let length = match &self.bytes[self.at..] {
+            [b'/', b'/', rest @ ..] => rest.iter().position(|byte| b"\r\n".contains(byte)),
+            [b'/', b'*', rest @ ..] => {
+                rest.windows(2).position(|pair| pair == b"*/").map(|length| length + 2)
+            }
+            _ => None,
+        };
+        self.at += length.map_or(0, |length| length + 2);
+        length.is_some()
     }
 
     #[inline]

@@ -34,8 +34,13 @@ fn avro_follows_the_resolution_of_its_specification() {
         ["null","int"] | ok | MISSING_UNION | ["int"]
         {"type":"map","values":"int"} | TYPE | TYPE | {"type":"array","items":"int"}"#;
     check(Avro, "@", false, types);
+    let namesakes = r#""a.f","size":1},{"type":"fixed","name":"b.f","size":2 | ok | FIXED | "a.f","size":2
+        "a.f","size":1},{"type":"fixed","name":"b.f","size":2 | FIXED_SIZE_MISMATCH at /: 1 | FIXED | "a.f","size":3"#;
+    check(Avro, r#"[{"type":"fixed","name":@}]"#, false, namesakes);
     let fixed = r#""name":"a.f" | ok | ok | "name":"b.f"
         "name":"a.g","aliases":["f"] | ok | NAME_MISMATCH | "name":"a.f"
+        "name":"g","aliases":[".f"] | ok | NAME_MISMATCH | "name":"f"
+        "name":"a.g","aliases":["f",".f"] | NAME_MISMATCH | NAME_MISMATCH | "name":"f"
         "name":"f","size":2 | FIXED_SIZE | FIXED_SIZE | "name":"f"
         "name":"f","scale":1 | TYPE | TYPE | "name":"f","scale":2"#;
     check(Avro, r#"{"type":"fixed","size":4,"logicalType":"decimal",@}"#, false, fixed);
@@ -44,7 +49,8 @@ fn avro_follows_the_resolution_of_its_specification() {
     check(Avro, r#"{"type":"enum","name":"e","symbols":@}"#, false, symbols);
     let fields = r#" | ok | READER_FIELD_MISSING_DEFAULT_VALUE at r.a | {"name":"a","type":"int"}
         | ok | ok | {"name":"a","type":["null","r"],"default":null}
-        {"name":"b","aliases":["a"],"type":"int"} | ok | READER | {"name":"a","type":"int"}"#;
+        {"name":"b","aliases":["a"],"type":"int"} | ok | READER | {"name":"a","type":"int"}
+        {"name":"b","aliases":["a"],"type":"int"} | AMBIGUOUS_FIELD_ALIAS at r.b | READER | {"name":"a","type":"int"},{"name":"b","type":"int"}"#;
     check(Avro, r#"{"type":"record","name":"r","fields":[@]}"#, false, fields);
 }
 

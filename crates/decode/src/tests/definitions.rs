@@ -33,10 +33,16 @@ fn invalid_avro_is_refused_with_its_place() {
         ["int",{"type":"int","logicalType":"date"}] => at /1: the union has int twice
         {"type":"fixed","name":"f","size":-1} => at /size:
         {"type":"fixed","name":"1f","size":1} => at /name: the name "1f"
-        {"type":"fixed","name":"int","size":1} => defined already
+        {"type":"fixed","name":"int","size":1} => int is a primitive type
         {"type":"enum","name":"e","symbols":["A","A"]} => at /symbols/1: A occurs twice
         {"type":"enum","name":"e","symbols":["A"],"default":"B"} => none of the symbols
-        [{"type":"map","values":"f"},{"type":"fixed","name":"f","size":1}] => at /0/values: f is
+        [{"type":"map","values":{"type":"fixed","name":"f","size":2}},{"type":"fixed","name":"f","size":1}] => at /1: f is defined already
+        [{"type":"map","values":".f"},{"type":"fixed","name":"f","size":1}] => at /0/values: Java cannot
+        {"type":"fixed","name":"f","size":1.0} => at /size:
+        {"type":"fixed","name":"f","size":1,"aliases":["a.b-c"]} => at /aliases/0
+        {"type":"map","values":"int","x":[9223372036854775808]} => at /x/0: the integer
+        "int" /* after the end */ => column 7: expected the end
+        /* open "int" => column 1: expected a value
         {"type":"record","name":"r","fields":[{"name":"a-b","type":"int"}]} => /fields/0/name
         {"type":"record","name":"r","fields":[{"name":"a","type":"int","default":1.5}]} => /0/default"#,
     );
@@ -220,6 +226,7 @@ fn a_schema_beyond_a_limit_is_too_large() {
         (Avro, " ".repeat(MAX_SCHEMA_BYTES + 1)),
         (Avro, "[".repeat(100_000)),
         (Avro, endless.to_string()),
+        (Avro, json!({"type": "fixed", "name": "f".repeat(512), "size": 1, "aliases": vec!["a"; 20_000]}).to_string()),
         (Json, json!({"anyOf": vec![true; MAX_SUBSCHEMAS]}).to_string()),
         (Protobuf, format!("message M {{ optional bool b = 1 [(o) = {{ {}", "a<".repeat(9_000))),
         (Protobuf, format!("option (o){} = 1;", ".a".repeat(9_000))),
