@@ -114,7 +114,7 @@ impl<'a> Encoder<'a, '_> {
             let notation = self.notation.take();
             let outcome = self.value(field.id, default, depth);
             self.notation = notation;
-            outcome?;
+            outcome.map_err(|wrong| unfit_default(wrong, json, field))?;
         }
         match members.into_values().next().filter(|_| self.notation.is_some()) {
             Some(unknown) => Err(Wrong::Value(unknown, "the schema has no such field", "")),
@@ -247,6 +247,12 @@ impl<'a> Encoder<'a, '_> {
             _ => name,
         }
     }
+}
+
+/// A registry accepts some defaults that are no value of their type, such as an unknown symbol.
+fn unfit_default<'a>(wrong: Wrong<'a>, record: Json<'a>, field: &'a Field) -> Wrong<'a> {
+    let why = "the field {} is missing, and its default in the schema does not fit its type";
+    if matches!(wrong, Wrong::Value(..)) { Wrong::Value(record, why, &field.name) } else { wrong }
 }
 
 fn write_sized(contents: &[u8], bytes: &mut Vec<u8>) {

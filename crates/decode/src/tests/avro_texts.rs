@@ -111,7 +111,7 @@ fn a_schema_stays_as_written_if_its_print_could_not_be_read() {
 #[test]
 fn a_loose_default_is_written_or_named_in_the_error() {
     let encode = |attributes: &str, json: &str| {
-        let schema = define(Avro, &with_field(attributes));
+        let schema = define(Avro, define(Avro, &with_field(attributes)).text());
         let bytes = schema.encode(&schema.prefix(1, None)?, json.as_bytes(), Notation::Plain)?;
         schema.to_json(None, &bytes, Notation::Plain)
     };
