@@ -42,6 +42,9 @@ public record Driver(String brokers, String topic, String group, String option) 
             } else if (isTransactional) {
                 producer.beginTransaction();
                 send(producer, line);
+                // Without a flush, the client's network thread can send EndTxn before the record, if it is preempted
+                // just after it has found no pending batch. Kafka and Millrace both answer INVALID_TXN_STATE then.
+                producer.flush();
                 producer.commitTransaction();
             } else {
                 send(producer, line);
