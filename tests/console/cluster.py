@@ -21,7 +21,10 @@ until = partial(processes.until, seconds=PATIENCE_S)
 
 
 class Cluster:
-    """The console of broker 1 has logins and allows changes. That of broker 2 is open and read-only."""
+    """The console of broker 1 has logins and allows changes. That of broker 2 is open and read-only.
+
+    Both decode by another registry. The console of broker 3 is like that of broker 1, but uses the brokers' own registry.
+    """
 
     def __init__(self, folder: str) -> None:
         self.folder = folder
@@ -35,18 +38,19 @@ class Cluster:
             "default.replication.factor": 3, "offsets.topic.replication.factor": 3,
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
             "transaction.state.log.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 1,
-            "broker.session.timeout.ms": 6000, "millrace.console.schema.registry.url": registry.start()}
+            "broker.session.timeout.ms": 6000}
+        other_registry = {"millrace.console.schema.registry.url": registry.start()}
         self.brokers = []
         for node, (plain, login, controller, console) in ports.items():
             listeners = f"OPEN://127.0.0.1:{plain},LOGIN://127.0.0.1:{login}"
-            self.brokers.append(Broker("millrace", f"{folder}/{node}", common | {
+            self.brokers.append(Broker("millrace", f"{folder}/{node}", common | ({} if node == 3 else other_registry) | {
                 "node.id": node, "broker.rack": f"zone-{node}", "advertised.listeners": listeners,
                 "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}",
                 "millrace.console.listener": f"http://127.0.0.1:{console}",
-                "millrace.console.broker.listener.name": "LOGIN" if node == 1 else "OPEN",
-                "millrace.console.allow.changes": str(node == 1).lower()}))
+                "millrace.console.broker.listener.name": "OPEN" if node == 2 else "LOGIN",
+                "millrace.console.allow.changes": str(node != 2).lower()}))
             self.brokers[-1].port = plain
-        self.url, self.open_url = (f"http://127.0.0.1:{ports[node][3]}/" for node in (1, 2))
+        self.url, self.open_url, self.schemas_url = (f"http://127.0.0.1:{ports[node][3]}/" for node in (1, 2, 3))
         self.address = f"127.0.0.1:{ports[1][0]}"
         for broker in self.brokers:
             broker.start()

@@ -27,7 +27,7 @@ def subjects_show_their_versions_and_differences(tab: Tab, cluster: Cluster) -> 
     tab.go("schemas")
     expect(tab.rows).to_have_text(["orders-valueAvro33", "refunds-valueProtobuf15", f"{ODD_SUBJECT}Protobuf14"])
     tab.follow("orders-value")
-    tab.shows("CompatibilityBACKWARD", "Changes from version 2 to 3", "unchanged lines")
+    tab.shows("Default compatibilityBACKWARD", "Changes from version 2 to 3", "unchanged lines")
     expect(tab.main.locator("ins")).to_contain_text("<img src=x")
     expect(tab.main.locator("del")).to_have_count(0)
     tab.choose("Compare with", "Version 1")

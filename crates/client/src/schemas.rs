@@ -3,6 +3,7 @@
 //! Each look-up is made with the caller's login. Callers may share a [`SchemaCache`], in which each
 //! finds only what the registry has shown to that caller.
 
+mod encoder;
 mod keys;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use millrace_model::BoundedCache;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+pub use self::encoder::JsonEncoder;
 pub use self::keys::{EncodedKey, KeySchemas};
 use crate::cluster::ClusterClient;
 use crate::consumer::ConsumerRecord;
@@ -257,7 +259,20 @@ impl ClusterClient {
     /// # Errors
     /// If the registry refuses, or does not answer.
     pub async fn read_registry(&self, path: &str) -> Result<Value, SchemaFailure> {
-        Ok(parsed(&ask(self, "GET", path, "").await?))
+        self.send_to_registry("GET", path, "").await
+    }
+
+    /// The JSON that the registry answers to a call with any method.
+    ///
+    /// # Errors
+    /// If the registry refuses, or does not answer.
+    pub async fn send_to_registry(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<Value, SchemaFailure> {
+        Ok(parsed(&ask(self, method, path, body).await?))
     }
 
     /// What is needed to show the records that name `id`. `subject` is where to look first.

@@ -85,6 +85,7 @@ impl From<SchemaFailure> for Error {
             SchemaFailure::Client(error) => return Error::from(&**error),
             SchemaFailure::Refused { status: 403, .. } => Kind::Denied,
             SchemaFailure::Refused { status: 404, .. } => Kind::NotFound,
+            SchemaFailure::Refused { status: 409, .. } => Kind::Conflict,
             SchemaFailure::Refused { status: 429, .. } => Kind::Busy,
             SchemaFailure::Refused { status: 500.., .. } => Kind::Unavailable,
             _ => Kind::Invalid,

@@ -174,6 +174,8 @@ pub const REGISTRY_TIMEOUT: Duration = Duration::from_secs(3);
 pub const MAX_SCHEMA_LOOKUPS: usize = 32;
 /// The subjects of a page whose newest versions are fetched at once.
 pub const PARALLEL_SUBJECTS: usize = 4;
+/// The subjects of a topic's keys, and of its values, that are shown. Each context can have one.
+pub const MAX_TOPIC_SUBJECTS: usize = 20;
 /// Cached schemas and failures.
 pub const MAX_SCHEMAS: usize = 512;
 /// The source text of the cached schemas.

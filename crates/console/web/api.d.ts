@@ -359,6 +359,38 @@ declare namespace Api {
     references: { name: string; subject: string; version: number }[];
   }
 
+  /** A reference without a version means the latest one. */
+  interface NewSchema {
+    subject: string;
+    type: string;
+    text: string;
+    references: { name: string; subject: string; version?: number }[];
+  }
+  interface Compatibility {
+    compatible: boolean;
+    reasons: string[];
+    warning: string | null;
+    level: string;
+    latest_version: number | null;
+    /** The version that has this schema already. */
+    same_version: number | null;
+  }
+  type Deletion = "soft" | "permanent";
+  /** The operations are those on the topic whose ACLs the subject has, if that topic exists. */
+  interface Subject extends Rights {
+    versions: number[];
+    /** With the soft-deleted ones. */
+    all_versions: number[];
+    own_level: string | null;
+    default_level: string;
+    topic: string | null;
+  }
+  interface TopicSubjects {
+    key: string[];
+    value: string[];
+    /** Why the subjects are unknown. */
+    problem: string | null;
+  }
   interface SubjectRow {
     subject: string;
     type: Schema["type"] | null;
@@ -393,8 +425,12 @@ declare namespace Api {
     "moves/preview": MovePlan;
     moves: Page<Move> & Progress & { moving: number };
     subjects: Page<SubjectRow>;
-    subject: { versions: number[]; compatibility: string | null };
+    "subjects/names": Page<string>;
+    "subjects/of-topic": TopicSubjects;
+    "subjects/default-level": { level: string };
+    subject: Subject;
     schema: Schema;
+    "schemas/messages": { items: string[] };
     quotas: Page<Quota>;
     configs: { items: Config[] };
     acls: Page<Acl>;
@@ -421,6 +457,12 @@ declare namespace Api {
       value: string | null;
       headers: { key: string; value: string }[];
       encoding: string;
+      key_subject?: string;
+      key_version?: number;
+      key_message?: string;
+      value_subject?: string;
+      value_version?: number;
+      value_message?: string;
     };
     "messages/resend": Position & { topic: string; to_topic: string; to_partition?: number };
     "groups/reset": { group: string; items: Reset[] };
@@ -435,5 +477,17 @@ declare namespace Api {
     "acls/delete": Acl;
     "users/set": { user: string; mechanism: string; password: string };
     "users/delete": { user: string; mechanism: string };
+    "schemas/check": NewSchema;
+    "schemas/register": NewSchema;
+    "schemas/delete": { subject: string; version: number; deletion: Deletion };
+    "subjects/delete": { subject: string; deletion: Deletion };
+    "subjects/set-level": { subject: string; level: string | null };
+    "subjects/set-default-level": { level: string };
+  }
+
+  /** The answers of the POSTs about schemas. */
+  interface Answers {
+    "schemas/check": Compatibility;
+    "schemas/register": { version: number; id: number };
   }
 }

@@ -130,7 +130,8 @@ async fn other_sites_and_changes_are_refused() {
     }
     assert!(!browser.send("OPTIONS /api/topics", "").await.head.contains("access-control"));
     let changes = "topics/create topics/delete topics/partitions messages/produce groups/reset \
-                   messages/resend \
+                   messages/resend schemas/check schemas/register schemas/delete subjects/delete \
+                   subjects/set-level subjects/set-default-level \
                    groups/delete configs/alter acls/create acls/delete users/set users/delete \
                    topics/empty transactions/abort moves/start moves/cancel moves/cancel-all quotas/alter";
     for path in changes.split(' ') {

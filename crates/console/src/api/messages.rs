@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use millrace_client::schemas::{SchemaCache, Schemas};
+use millrace_client::schemas::{JsonEncoder, RecordPart, SchemaCache, SchemaChoice, Schemas};
 use millrace_client::{ClusterClient, Compression, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
@@ -18,6 +18,10 @@ use crate::search::{Filter, Mistake, Order, Path, Query, Search, SearchResult, S
 /// The fields of a search.
 pub const SEARCH_FIELDS: &str = "topic partition order offset time key text query columns \
      key_format value_format full limit cursor";
+
+/// The fields of a record to produce. A part with a subject is JSON, and `encoding` holds for the others.
+pub const PRODUCE_FIELDS: &str = "topic partition key value headers encoding \
+     key_subject key_version key_message value_subject value_version value_message";
 
 const VIEWS: [(&str, View); 7] = [
     ("auto", View::Auto),
@@ -107,20 +111,51 @@ fn start(params: &Params) -> Result<Start> {
 }
 
 /// Writes one record with `acks=all`. A key selects the partition as in Kafka's producer.
-pub async fn produce(Call { client, mut params, .. }: Call) -> Result<Value> {
-    let is_base64 = params.choice("encoding", &[("text", false), ("base64", true)])?;
+pub async fn produce(mut call: Call) -> Result<Value> {
     let mut headers = Vec::new();
-    for header in params.take_list("headers", "key value")? {
+    for header in call.params.take_list("headers", "key value")? {
         headers.push((header.text("key")?.to_owned(), bytes(&header, "value", false)?));
     }
     let record = ProducerRecord {
-        partition: params.optional_number("partition")?,
-        key: bytes(&params, "key", is_base64)?,
-        value: bytes(&params, "value", is_base64)?,
+        partition: call.params.optional_number("partition")?,
+        key: encode(&call, RecordPart::Key).await?,
+        value: encode(&call, RecordPart::Value).await?,
         headers,
         timestamp: None,
     };
-    write(&client, params.text("topic")?, record, Compression::None).await
+    write(&call.client, call.params.text("topic")?, record, Compression::None).await
+}
+
+/// The bytes of the key or the value. Null stays null, also with a subject.
+async fn encode(
+    Call { state, client, params, .. }: &Call,
+    part: RecordPart,
+) -> Result<Option<Bytes>> {
+    let name = part.name();
+    let subject_field = format!("{name}_subject");
+    let version = params.optional_number(&format!("{name}_version"))?;
+    let message = params.optional_text(&format!("{name}_message"))?;
+    let is_base64 = params.choice("encoding", &[("text", false), ("base64", true)])?;
+    if params.optional_text(&subject_field)?.is_none() && version.is_none() && message.is_none() {
+        return bytes(params, name, is_base64);
+    }
+    let subject = params.text(&subject_field)?;
+    if state.registry.is_external() {
+        return Err(Kind::Invalid.because(
+            "The console cannot write with a schema, because millrace.console.schema.registry.url \
+             names another registry, in which the ids mean other schemas.",
+        ));
+    }
+    let Some(json) = bytes(params, name, false)? else { return Ok(None) };
+    // Parsing a schema and a record can take as much memory as a search.
+    let turn = state.searches.take().await?;
+    // A shared cache could still have a version that the person has just deleted.
+    let registry = Schemas { client, cache: &SchemaCache::default(), caller: "" };
+    let choice = version.map_or(SchemaChoice::Latest, SchemaChoice::Version);
+    let encoder = JsonEncoder::new(registry.find(subject, choice).await?, message)
+        .map_err(|why| Kind::Invalid.because(format!("The {name} cannot be written: {why}.")))?;
+    let (encoded, _turn) = state.host.tasks.blocking(move || (encoder.encode(&json), turn)).await;
+    encoded.map(Some).map_err(|why| Kind::Invalid.because(format!("The {name} {why}.")))
 }
 
 /// Writes a record to a topic that exists, and answers with its partition and offset.

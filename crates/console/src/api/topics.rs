@@ -150,15 +150,7 @@ fn keep_first(rows: &mut Vec<(usize, String)>, listing: &Listing) {
 
 /// One topic with a page of its partitions.
 pub async fn describe(Call { state, client, principal, params }: Call) -> Result<Value> {
-    let name = Some(params.text("topic")?.to_owned());
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
-    let mut topic = client.refresh_by(&request).await?.topics.pop().unwrap_or_default();
-    ClientError::check(topic.error_code, None)?;
+    let mut topic = with_operations(&client, params.text("topic")?).await?;
     let mut answer = summary(&topic);
     if params.flag("unhealthy")? {
         let silent = state.verdicts.silent_brokers(&principal, state.host.clock.now());
@@ -189,6 +181,20 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
     answer["total"] = total.into();
     answer["items"] = items.collect();
     Ok(answer)
+}
+
+/// The metadata of a topic, with the operations that the person may perform on it.
+pub(super) async fn with_operations(client: &ClusterClient, name: &str) -> Result<Topic> {
+    let name = Some(name.to_owned());
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let topic = client.refresh_by(&request).await?.topics.pop().unwrap_or_default();
+    ClientError::check(topic.error_code, None)?;
+    Ok(topic)
 }
 
 /// Creates a topic.

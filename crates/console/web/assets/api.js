@@ -83,7 +83,7 @@ export async function tryGet(name, query = {}, signal = page.signal) {
  * @template {keyof Api.Changes} Name
  * @param {Name} name
  * @param {Api.Changes[Name]} body
- * @returns {Promise<Name extends `messages/${string}` ? Api.Position : Name extends Api.PartialChange ? Api.Outcome : unknown>}
+ * @returns {Promise<Name extends `messages/${string}` ? Api.Position : Name extends Api.PartialChange ? Api.Outcome : Name extends keyof Api.Answers ? Api.Answers[Name] : unknown>}
  */
 export function post(name, body) {
   return request(name, { method: "POST", body: JSON.stringify(body) });

@@ -1,4 +1,4 @@
-// The palette: type a part of a name, and jump to that topic, group, broker or section.
+// The palette: type a part of a name, and jump to that topic, group, subject, broker or section.
 
 /** @import { Icon } from "./ui/icons.js" */
 import { ApiError, latestOnly, tryGet } from "./api.js";
@@ -16,7 +16,7 @@ const CHOICES_OF_A_KIND = 25;
 /** @typedef {ReturnType<typeof choice>} Choice */
 
 export function openPalette() {
-  const label = "Topic, group, broker or page";
+  const label = "Topic, group, subject, broker or page";
   const text = input({
     role: "combobox",
     placeholder: label,
@@ -116,9 +116,10 @@ function sections() {
 async function find(q, signal) {
   if (!q) return sections();
   const query = { q, limit: CHOICES_OF_A_KIND };
-  const [topics, groups, cluster] = await Promise.all([
+  const [topics, groups, subjects, cluster] = await Promise.all([
     tryGet("topics", query, signal),
     tryGet("groups", query, signal),
+    tryGet("subjects/names", query, signal),
     tryGet("cluster", {}, signal),
   ]);
   const choices = sections();
@@ -130,6 +131,11 @@ async function find(q, signal) {
   if (!(groups instanceof ApiError)) {
     choices.push(
       ...groups.items.map(({ group }) => choice("Group", "group", group, ["groups", group])),
+    );
+  }
+  if (!(subjects instanceof ApiError)) {
+    choices.push(
+      ...subjects.items.map((name) => choice("Subject", "schema", name, ["schemas", name])),
     );
   }
   if (!(cluster instanceof ApiError)) {

@@ -1,8 +1,10 @@
-// The dialog that writes one message.
+// The dialog that writes one message. Its key and value are text, Base64, or JSON for a schema.
 
 import { post } from "../api.js";
 import { href } from "../route.js";
-import { openChange } from "../ui/dialog.js";
+import { session } from "../session.js";
+import { openChange, openWith } from "../ui/dialog.js";
+import { fill } from "../ui/dom.js";
 import {
   check,
   field,
@@ -14,9 +16,19 @@ import {
   select,
   textarea,
 } from "../ui/form.js";
+import { banner } from "../ui/parts.js";
+import { schemaChooser, subjectsOfTopic } from "./topic-schemas.js";
 
 /** @param {Api.Topic} topic */
-export function produce({ name, partitions }) {
+export function produce(topic) {
+  return openWith(
+    (signal) => subjectsOfTopic(topic.name, signal),
+    (subjects) => openProduce(topic, subjects),
+  );
+}
+
+/** @param {Api.Topic} topic @param {Api.TopicSubjects} subjects */
+function openProduce({ name, partitions }, subjects) {
   const key = input({ placeholder: "None" });
   const partition = input({ type: "number", min: 0, max: partitions - 1, placeholder: "By key" });
   const encoding = select([
@@ -26,22 +38,36 @@ export function produce({ name, partitions }) {
   const value = textarea(7);
   const headers = textarea(2);
   const tombstone = input({ type: "checkbox" });
-  tombstone.onchange = () => reveal(value, !tombstone.checked);
+  const keySchema = schemaChooser("Key", subjects.key, adapt);
+  const valueSchema = schemaChooser("Value", subjects.value, adapt);
+  const content = [
+    unknownSchemas(subjects),
+    fields(field("Key", key), field("Partition", partition), field("Key and value are", encoding)),
+    keySchema.element,
+    valueSchema.element,
+    field("Value", value),
+    check("Tombstone: no value, which deletes the key from a compacted topic", tombstone),
+    field("Headers", headers, "Optional. One name=value on each line."),
+  ];
+
+  function adapt() {
+    reveal(value, !tombstone.checked);
+    keySchema.adapt(key.value !== "");
+    valueSchema.adapt(!tombstone.checked);
+    key.placeholder = keySchema.isChosen() ? "None, or JSON" : "None";
+    value.placeholder = valueSchema.isChosen() ? "JSON" : "";
+    nameEncoding(encoding, keySchema.isChosen(), valueSchema.isChosen());
+  }
+
+  tombstone.onchange = key.oninput = adapt;
+  adapt();
   openChange({
     title: `Produce to ${name}`,
     wide: true,
-    content: [
-      fields(
-        field("Key", key),
-        field("Partition", partition),
-        field("Key and value are", encoding),
-      ),
-      field("Value", value),
-      check("Tombstone: no value, which deletes the key from a compacted topic", tombstone),
-      field("Headers", headers, "Optional. One name=value on each line."),
-    ],
+    content,
     verb: "Produce",
     async apply() {
+      const [ofKey, ofValue] = await Promise.all([keySchema.choice(), valueSchema.choice()]);
       const written = await post("messages/produce", {
         topic: name,
         partition: numberOf(partition),
@@ -49,9 +75,39 @@ export function produce({ name, partitions }) {
         value: tombstone.checked ? null : value.value,
         headers: pairsOf(headers).map(([key, value]) => ({ key, value })),
         encoding: encoding.value,
+        key_subject: ofKey.subject,
+        key_version: ofKey.version,
+        key_message: ofKey.message,
+        value_subject: ofValue.subject,
+        value_version: ofValue.version,
+        value_message: ofValue.message,
       });
       return `Wrote offset ${written.offset} of partition ${written.partition}.`;
     },
     next: () => href(["topics", name, "messages"]),
   });
+}
+
+/**
+ * The choice of text or Base64 holds only for the parts without a schema, and its label names them.
+ * @param {HTMLSelectElement} encoding
+ * @param {boolean} keyHasSchema
+ * @param {boolean} valueHasSchema
+ */
+function nameEncoding(encoding, keyHasSchema, valueHasSchema) {
+  reveal(encoding, !keyHasSchema || !valueHasSchema);
+  const text = keyHasSchema ? "The value is" : valueHasSchema ? "The key is" : "Key and value are";
+  if (encoding.previousElementSibling) fill(encoding.previousElementSibling, text);
+}
+
+/**
+ * A warning if the console cannot tell whether the topic has a subject.
+ * @param {Api.TopicSubjects} subjects
+ */
+function unknownSchemas({ problem }) {
+  const cause = session.schema_registry
+    ? "The console only reads from the schema registry that its settings name, and writes without a schema."
+    : problem && `The subjects of this topic are unknown: ${problem.replace(/\.$/, "")}.`;
+  const effect = "Consumers that expect a schema fail at a message without one.";
+  return cause && banner("warn", `${cause} ${effect}`);
 }

@@ -1,45 +1,79 @@
 // The subjects of the cluster's schema registry, their versions, and what differs between two.
 
-import { get } from "../api.js";
+import { ApiError, get, tryGet } from "../api.js";
 import { count, UNKNOWN } from "../format.js";
 import { go, here, params } from "../route.js";
-import { session } from "../session.js";
+import { refusal, session } from "../session.js";
+import { openWith } from "../ui/dialog.js";
 import { difference } from "../ui/difference.js";
 import { h } from "../ui/dom.js";
-import { copyButton } from "../ui/feedback.js";
+import { copyButton, unless } from "../ui/feedback.js";
 import { select } from "../ui/form.js";
-import { badge, card, figures, heading, link, orFailure, stack } from "../ui/parts.js";
-import { indentedText, whole } from "../ui/payload.js";
+import {
+  badge,
+  banner,
+  button,
+  card,
+  figures,
+  heading,
+  link,
+  orFailure,
+  row,
+  stack,
+} from "../ui/parts.js";
+import { SCHEMA_FORMATS, schemaSource, schemaText } from "../ui/payload.js";
 import { pagedTable, table } from "../ui/table.js";
-
-const FORMATS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
+import { registerSchema } from "./register.js";
+import { deletePermanently, deleteSoftly, setDefaultLevel, setLevel } from "./subject-changes.js";
 
 export async function schemasPage() {
-  const note =
+  const [{ level }, cluster, subjects] = await Promise.all([
+    get("subjects/default-level"),
+    tryGet("cluster"),
+    subjectTable(),
+  ]);
+  const note = [
+    `The default compatibility is ${level}.`,
     session.schema_registry &&
-    "This is the cluster's own registry. Messages are decoded by another, which the settings name.";
+      " This is the cluster's own registry. Messages are decoded by another, which the settings name.",
+  ];
   return stack(
-    heading({ title: "Schemas", note }),
-    await pagedTable({
-      noun: "subjects",
-      load: (query, signal) => get("subjects", query, signal),
-      columns: [
-        { title: "Subject", cell: ({ subject }) => link(subject, ["schemas", subject]) },
-        { title: "Format", cell: ({ type }) => (type ? badge(FORMATS[type]) : UNKNOWN) },
-        { title: "Latest version", style: "number", cell: ({ version }) => version ?? UNKNOWN },
-        { title: "Id", style: "number", cell: ({ id }) => id ?? UNKNOWN },
-      ],
-      empty:
-        "A subject appears when a serializer or `millrace schemas register` adds a schema, if you may describe its topic.",
-    }),
+    heading(
+      { title: "Schemas", note },
+      unless(
+        refusal(cluster instanceof ApiError ? undefined : cluster, "ALTER_CONFIGS"),
+        button("Set default compatibility", () => setDefaultLevel(level)),
+      ),
+      unless(refusal(), button("Register a schema", registerSchema, "primary")),
+    ),
+    subjects,
   );
+}
+
+function subjectTable() {
+  return pagedTable({
+    noun: "subjects",
+    load: (query, signal) => get("subjects", query, signal),
+    columns: [
+      { title: "Subject", cell: ({ subject }) => link(subject, ["schemas", subject]) },
+      { title: "Format", cell: ({ type }) => (type ? badge(SCHEMA_FORMATS[type]) : UNKNOWN) },
+      { title: "Latest version", style: "number", cell: ({ version }) => version ?? UNKNOWN },
+      { title: "Id", style: "number", cell: ({ id }) => id ?? UNKNOWN },
+    ],
+    filters: [{ param: "deleted", label: "Only deleted" }],
+    empty:
+      "A subject appears when you, a serializer or `millrace schemas register` add a schema, if you may describe its topic.",
+  });
 }
 
 /** @param {string} subject */
 export async function subjectPage(subject) {
-  const { versions, compatibility } = await get("subject", { subject });
-  const schema = await get("schema", { subject, version: params().version ?? versions.at(-1) });
+  const details = await get("subject", { subject });
+  const { versions, all_versions, own_level, default_level, topic } = details;
+  const wanted = params().version ?? versions.at(-1) ?? all_versions.at(-1);
+  const schema = await get("schema", { subject, version: wanted });
   const { version, type, text } = schema;
+  const isDeleted = !versions.includes(version);
   const others = versions.filter((other) => other !== version);
   const against = params().against ?? others.filter((other) => other < version).at(-1) ?? others[0];
   return stack(
@@ -47,24 +81,86 @@ export async function subjectPage(subject) {
       {
         title: subject,
         parent: link("Schemas", ["schemas"]),
-        badges: badge(FORMATS[type]),
-        note: `GUID ${schema.guid}`,
+        badges: [badge(SCHEMA_FORMATS[type]), !versions.length && badge("Deleted", "warn")],
+        note: [
+          topic && "Topic ",
+          topic && link(topic, ["topics", topic]),
+          topic && " · ",
+          `GUID ${schema.guid}`,
+        ],
       },
-      chooser("Version", "version", versions, version),
+      subjectActions(subject, details),
     ),
+    row(
+      chooser("Version", "version", all_versions, version, versions),
+      versionDeletion(subject, details, version),
+    ),
+    isDeleted &&
+      banner(
+        "warn",
+        `Version ${version} is soft-deleted. Consumers can still read the records with its id.`,
+      ),
     figures(
       ["Version", version],
       ["Id", schema.id],
       ["Versions", count(versions.length)],
-      ["Compatibility", compatibility ?? UNKNOWN],
+      [own_level ? "Compatibility" : "Default compatibility", own_level ?? default_level],
     ),
     against !== undefined && (await orFailure(() => changes(subject, schema, against, others))),
     schema.references.length > 0 && card("References", references(subject, schema)),
     card(
       "Schema",
-      h("div", "padded", whole({ format: type === "PROTOBUF" ? "text" : "json", text })),
+      h("div", "padded", schemaText(schema)),
       copyButton("copy", "Copy the schema", () => text),
     ),
+  );
+}
+
+/** @param {string} subject @param {Api.Subject} details */
+function subjectActions(subject, details) {
+  const deletion = details.versions.length
+    ? button("Delete subject", () => deleteSoftly(subject, undefined, true), "bad")
+    : button(
+        "Delete subject permanently",
+        () => deletePermanently(subject, undefined, true),
+        "bad",
+      );
+  return [
+    unless(refusal(details, "DELETE"), deletion),
+    unless(
+      refusal(details, "ALTER_CONFIGS"),
+      button("Set compatibility", () => setLevel(subject, details)),
+    ),
+    unless(
+      refusal(details, "WRITE"),
+      button("New version", () => newVersion(subject, details), "primary"),
+    ),
+  ];
+}
+
+/** @param {string} subject @param {Api.Subject} details @param {number} version */
+function versionDeletion(subject, details, version) {
+  const { versions, all_versions } = details;
+  const deletion = versions.includes(version)
+    ? button("Delete version", () => deleteSoftly(subject, version, versions.length === 1), "bad")
+    : button(
+        "Delete version permanently",
+        () => deletePermanently(subject, version, all_versions.length === 1),
+        "bad",
+      );
+  return unless(refusal(details, "DELETE"), deletion);
+}
+
+/**
+ * A new version starts from the latest one, whichever version the page shows.
+ * @param {string} subject
+ * @param {Api.Subject} details
+ */
+function newVersion(subject, { versions, all_versions }) {
+  const version = versions.at(-1) ?? all_versions.at(-1);
+  return openWith(
+    (signal) => get("schema", { subject, version }, signal),
+    (latest) => registerSchema(subject, latest),
   );
 }
 
@@ -88,17 +184,29 @@ async function changes(subject, schema, against, others) {
  * Two versions may differ only in their references, so these are lines too.
  * @param {Api.Schema} schema
  */
-function comparable({ type, text, references }) {
-  const lines = references.map(
+function comparable(schema) {
+  const lines = schema.references.map(
     ({ name, subject, version }) => `// ${name} is version ${version} of ${subject}`,
   );
-  return [...lines, type === "PROTOBUF" ? text.trimEnd() : indentedText(text)].join("\n");
+  return [...lines, schemaSource(schema).trimEnd()].join("\n");
 }
 
-/** @param {string} label @param {string} param @param {number[]} versions @param {number} chosen */
-function chooser(label, param, versions, chosen) {
+/**
+ * @param {string} label
+ * @param {string} param
+ * @param {number[]} versions
+ * @param {number} chosen
+ * @param {number[]} live The other versions are marked as deleted.
+ */
+function chooser(label, param, versions, chosen, live = versions) {
+  const liveSet = new Set(live);
   const list = select(
-    [...versions].reverse().map((version) => [String(version), `Version ${version}`]),
+    [...versions]
+      .reverse()
+      .map((version) => [
+        String(version),
+        `Version ${version}${liveSet.has(version) ? "" : " (deleted)"}`,
+      ]),
     String(chosen),
   );
   list.ariaLabel = label;

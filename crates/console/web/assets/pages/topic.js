@@ -17,6 +17,7 @@ import { groupTable } from "./groups.js";
 import { messagesTab } from "./messages.js";
 import { mirrorBanner } from "./mirror.js";
 import { produce } from "./produce.js";
+import { subjectLinks, subjectsOfTopic } from "./topic-schemas.js";
 
 /** @param {string} name */
 export async function topicPage(name) {
@@ -42,20 +43,28 @@ export async function topicPage(name) {
       button("Produce", () => produce(topic), "primary"),
     ),
   ];
+  const [subjects, content] = await Promise.all([subjectsOfTopic(name), topicTabs(topic)]);
   return stack(
     heading(
       { title: name, parent: link("Topics", ["topics"]), badges, note },
       topic.internal ? emptyButton(topic) : actions,
     ),
+    subjectLinks(subjects),
     topic.mirror && mirrorBanner(topic.mirror),
-    await tabs({
-      Messages: () => messagesTab(topic),
-      Partitions: () => partitionTable(name),
-      Consumers: () => groupTable(name),
-      Charts: () => chartsTab({ topic: name }),
-      Configuration: () => configTable({ kind: "topic", name }, refusal(topic, "ALTER_CONFIGS")),
-    }),
+    content,
   );
+}
+
+/** @param {Api.Topic} topic */
+function topicTabs(topic) {
+  const { name } = topic;
+  return tabs({
+    Messages: () => messagesTab(topic),
+    Partitions: () => partitionTable(name),
+    Consumers: () => groupTable(name),
+    Charts: () => chartsTab({ topic: name }),
+    Configuration: () => configTable({ kind: "topic", name }, refusal(topic, "ALTER_CONFIGS")),
+  });
 }
 
 /** @param {string} topic */

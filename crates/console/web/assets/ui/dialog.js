@@ -1,7 +1,8 @@
 // Modal dialogs. The browser keeps the focus inside, closes on Escape and gives the focus back.
 
 /** @import { Child } from "./dom.js" */
-import { go, reload } from "../route.js";
+import { go, path, reload } from "../route.js";
+import { session } from "../session.js";
 import { all, h, visible } from "./dom.js";
 import { toast } from "./feedback.js";
 import { field, form, input } from "./form.js";
@@ -57,6 +58,24 @@ export function openChange({ title, content, verb, dismiss, apply, next, destruc
     dialog.close();
   };
   const dialog = openDialog(title, form(content, buttons, submit), wide ? "wide" : "");
+  return dialog;
+}
+
+/**
+ * Opens a dialog that needs fresh data, unless the user has left the page or opened a dialog meanwhile.
+ * @template Data
+ * @param {(signal: AbortSignal) => Promise<Data>} load A refresh of the page does not abort its signal.
+ * @param {(data: Data) => void} open
+ */
+export async function openWith(load, open) {
+  const place = () => JSON.stringify([session.logged_in, path()]);
+  const before = place();
+  try {
+    const data = await load(new AbortController().signal);
+    if (place() === before && !all("dialog").length) open(data);
+  } catch (error) {
+    toast(sentence(error));
+  }
 }
 
 /**

@@ -70,12 +70,20 @@ export function textarea(rows, placeholder = "") {
   return h("textarea", { rows, placeholder, spellcheck: "false" });
 }
 
-/** @param {(string | [value: string, label: string])[]} choices @param {string | null} [chosen] */
+/** @typedef {(string | [value: string, label: string])[]} Choices */
+
+/** @param {Choices} choices @param {string | null} [chosen] */
 export function select(choices, chosen) {
+  const list = h("select");
+  setChoices(list, choices, chosen);
+  return list;
+}
+
+/** @param {HTMLSelectElement} list @param {Choices} choices @param {string | null} [chosen] */
+export function setChoices(list, choices, chosen) {
   const pairs = choices.map((choice) => (typeof choice === "string" ? [choice, choice] : choice));
-  return h(
-    "select",
-    "",
+  fill(
+    list,
     pairs.map(([value, label]) => h("option", { value, selected: value === chosen }, label)),
   );
 }

@@ -14,6 +14,7 @@ const FORMAT_NAMES = {
   uuid: "UUID",
   internal: "Internal",
 };
+export const SCHEMA_FORMATS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 const TOKEN = /"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 /** Longer JSON is shown as it is: an element for each token would stall the browser. */
 const MAX_STYLED_CHARS = 40_000;
@@ -80,9 +81,17 @@ export function whole({ format, text }) {
   return h("pre", "", plain ? text : indented(text));
 }
 
-/** @param {string} json */
-export function indentedText(json) {
-  return indented(json, (_, token) => token).join("");
+/** @param {Api.Schema} schema */
+export function schemaText({ type, text }) {
+  return whole({ format: type === "PROTOBUF" ? "text" : "json", text });
+}
+
+/**
+ * A schema as indented text, to edit or to compare.
+ * @param {Api.Schema} schema
+ */
+export function schemaSource({ type, text }) {
+  return type === "PROTOBUF" ? text : indented(text, (_, token) => token).join("");
 }
 
 /**

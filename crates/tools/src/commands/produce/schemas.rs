@@ -1,12 +1,10 @@
 //! Turns keys and values that are JSON into the bytes of a schema of the registry.
 
-use std::sync::Arc;
-
 use clap::Args;
-use millrace_client::schemas::{RecordPart, RegisteredSchema, SchemaCache, SchemaChoice, Schemas};
+use millrace_client::schemas::{JsonEncoder, RecordPart, SchemaCache, SchemaChoice, Schemas};
 use millrace_client::{ClusterClient, ProducerRecord};
 use millrace_command_support::failure::Failure;
-use millrace_decode::{Notation, SchemaId};
+use millrace_decode::SchemaId;
 
 #[derive(Args, Debug)]
 pub(super) struct SchemaArgs {
@@ -33,8 +31,7 @@ pub(super) struct SchemaArgs {
 /// Writes the keys or the values of records.
 pub(super) struct Encoder {
     part: RecordPart,
-    schema: Arc<RegisteredSchema>,
-    prefix: Vec<u8>,
+    json: JsonEncoder,
 }
 
 fn choice(word: &str) -> Result<SchemaChoice, &'static str> {
@@ -65,10 +62,10 @@ impl SchemaArgs {
             let subject = subject.clone().unwrap_or_else(|| part.subject(topic));
             let schema = schemas.find(&subject, choice).await;
             let schema = schema.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
-            let prefix = schema.prefix(message.as_deref());
+            let json = JsonEncoder::new(schema, message.as_deref());
             let option = if message.is_some() { "message" } else { "schema" };
-            let prefix = prefix.map_err(|why| Failure::new(format!("--{name}-{option}: {why}")))?;
-            encoders.push(Encoder { part, schema, prefix });
+            let json = json.map_err(|why| Failure::new(format!("--{name}-{option}: {why}")))?;
+            encoders.push(Encoder { part, json });
         }
         Ok(encoders)
     }
@@ -79,14 +76,10 @@ impl Encoder {
     pub(super) fn encode(&self, record: &mut ProducerRecord, number: u64) -> Result<(), Failure> {
         let part = if self.part == RecordPart::Key { &mut record.key } else { &mut record.value };
         let Some(bytes) = part else { return Ok(()) };
-        let RegisteredSchema { subject, version, definition, .. } = &*self.schema;
-        let encoded = definition.encode(&self.prefix, bytes, Notation::Plain).map_err(|why| {
-            let name = self.part.name();
-            Failure::new(format!(
-                "the {name} on line {number} does not fit version {version} of {subject}: {why}"
-            ))
-        })?;
-        *bytes = encoded.into();
+        let name = self.part.name();
+        let encoded = self.json.encode(bytes);
+        *bytes =
+            encoded.map_err(|why| Failure::new(format!("the {name} on line {number} {why}")))?;
         Ok(())
     }
 }
