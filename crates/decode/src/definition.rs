@@ -51,7 +51,8 @@ pub struct Definition {
     types: Types,
     text: String,
     normal_form: String,
-    descriptor: Option<Vec<u8>>,
+    /// Only a Protobuf schema has it.
+    given: Option<protobuf::Given>,
     source_bytes: usize,
 }
 
@@ -109,7 +110,7 @@ impl Definition {
             return Err(SchemaError::invalid("the schema is empty"));
         }
         let styles = [Style::Compact, Style::Sorted];
-        let ([text, normal_form], descriptor, types) = match kind {
+        let ([text, normal_form], given, types) = match kind {
             SchemaType::Avro => {
                 let schema = avro::Schema::parse(text, references)?;
                 if checks == Checks::Strict {
@@ -120,14 +121,14 @@ impl Definition {
             }
             SchemaType::Protobuf => {
                 let file = protobuf::File::parse(text, references, checks)?;
-                ([file.text, file.normal_form], file.descriptor, Types::Protobuf(file.schema))
+                ([file.text, file.normal_form], Some(file.given), Types::Protobuf(file.schema))
             }
             SchemaType::Json => {
                 let schema = json_schema::parse(text, references, checks)?;
                 (styles.map(|style| schema.json().print(style)), None, Types::Json(schema))
             }
         };
-        Ok(Definition { types, text, normal_form, descriptor, source_bytes })
+        Ok(Definition { types, text, normal_form, given, source_bytes })
     }
 
     /// The language of the schema.
@@ -165,15 +166,15 @@ impl Definition {
         match &self.types {
             Types::Avro(schema) => avro::legacy_identity(schema),
 
-            Types::Protobuf(_) => self.normal_form.clone(),
+            Types::Protobuf(_) => self.given.iter().map(protobuf::Given::legacy_identity).collect(),
 
             Types::Json(schema) => schema.json().print(Style::Sorted),
         }
     }
 
-    /// The descriptor of a valid Protobuf file, in Base64.
+    /// The descriptor of a Protobuf file, in Base64. A stored edition has none.
     pub fn serialized(&self) -> Option<String> {
-        self.descriptor.as_ref().map(|bytes| STANDARD.encode(bytes))
+        Some(STANDARD.encode(self.given.as_ref()?.descriptor()?))
     }
 
     /// About the bytes of memory that the schema takes, as its weight in a cache.

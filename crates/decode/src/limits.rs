@@ -10,9 +10,6 @@ pub const MAX_ANSWER_BYTES: usize = 3 * MAX_SCHEMA_BYTES;
 /// The size of one `.proto` file without comments. Its parser needs many times as much memory.
 pub(crate) const MAX_PROTO_FILE_BYTES: usize = 128 << 10;
 
-/// The text of a `.proto` statement before its brace, which the parser may copy for each field.
-pub(crate) const MAX_BLOCK_HEAD_BYTES: usize = 1 << 10;
-
 /// The references of a schema, indirect ones included. Each costs a request to the registry.
 pub const MAX_REFERENCES: usize = 100;
 
@@ -98,18 +95,14 @@ pub(crate) const MAX_PATTERNS: usize = 1_000;
 /// The states of an automaton that one step visits.
 pub(crate) const STATES_PER_STEP: usize = 4;
 
-/// How deeply the brackets of a `.proto` file may nest. The parser of options recurses along them.
+/// How deeply the brackets of a `.proto` file may nest. The parser recurses along them.
 pub(crate) const MAX_PROTO_DEPTH: usize = 40;
 
 /// The nested messages that are searched for a record whose index names the entry of a map.
 pub(crate) const MAX_RECOUNTED_MESSAGES: usize = 100;
 
-/// The reserved and extension ranges of a message or enum. The linker tries each for each field.
+/// The reserved and extension ranges of a message or enum. Protobuf's libraries try each for each field.
 pub(crate) const MAX_RANGES: usize = 500;
 
-/// The ranges of an `extensions` statement with options, which the parser copies for each range.
+/// The ranges of an `extensions` statement with options, which a descriptor repeats for each range.
 pub(crate) const MAX_RANGES_WITH_OPTIONS: usize = 4;
-
-/// The size of a `.proto` file, in names and numbers, up to which the linker's errors get a line.
-/// The linker searches them all for each error.
-pub(crate) const MAX_LOCATIONS: usize = 3_000;

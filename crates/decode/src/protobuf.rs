@@ -3,20 +3,26 @@
 
 mod built_in;
 mod compatible;
+mod descriptor;
 mod encode;
 mod file;
+mod legacy;
 mod message;
+mod names;
+mod normalize;
+mod parse;
 mod print;
+mod scalar;
 mod schema;
-mod simplify;
-mod strict;
+mod source;
+mod tree;
 mod validate;
 mod wire;
 
 pub use self::built_in::is_built_in_import;
 pub use self::compatible::cannot_read;
 pub use self::encode::encode;
-pub use self::file::File;
+pub use self::file::{File, Given};
 use self::message::Decoder;
 pub use self::message::may_be_message;
 pub use self::schema::{Message, Schema};

@@ -4,6 +4,7 @@ mod avro_texts;
 mod compatibility;
 mod definitions;
 mod limits;
+mod protobuf_texts;
 mod records;
 
 use base64::Engine;

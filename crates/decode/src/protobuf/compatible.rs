@@ -94,13 +94,13 @@ impl Check<'_> {
                 let ours = &self.reader.messages[read];
                 let theirs = &self.writer.messages[written];
                 let is_same =
-                    ours.full_name == theirs.full_name || ours.is_map_entry && theirs.is_map_entry;
+                    has_same_name(ours, theirs) || ours.is_map_entry && theirs.is_map_entry;
                 self.waiting.extend(is_same.then_some((read, written)));
                 (!is_same).then_some("FIELD_NAMED_TYPE_CHANGED")
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => Some("FIELD_KIND_CHANGED"),
             (read, written) if family(read) != family(written) => Some("FIELD_SCALAR_KIND_CHANGED"),
-            (read, _) => (ours.is_repeated != theirs.is_repeated && family(read) != Scalar::Bytes)
+            (read, _) => (family(read) != Scalar::Bytes && !has_readable_label(ours, theirs))
                 .then_some("FIELD_NUMERIC_LABEL_CHANGED"),
         }
     }
@@ -131,6 +131,20 @@ impl Check<'_> {
             }
         }
     }
+}
+
+/// A field's message may move to another package. Confluent's `Decimal` may not, because it keeps a
+/// number as bytes where Google's `Decimal` has text.
+fn has_same_name(ours: &Message, theirs: &Message) -> bool {
+    let is_decimal = |message: &Message| message.full_name == "confluent.type.Decimal";
+    ours.local_name() == theirs.local_name() && is_decimal(ours) == is_decimal(theirs)
+}
+
+/// A list of numbers reads a single number, but a single number loses the elements of a list.
+/// Confluent also refuses a list in place of a field with the label `optional` or `required`.
+fn has_readable_label(ours: &Field, theirs: &Field) -> bool {
+    let has_label = theirs.is_optional || !theirs.is_proto3 && theirs.oneof.is_none();
+    ours.is_repeated == theirs.is_repeated || ours.is_repeated && !has_label
 }
 
 /// The types of one family read each other's bytes.

@@ -60,7 +60,8 @@ fn protobuf_goes_by_numbers_and_encodings() {
         string a = 1; | ok | ok | repeated bytes a = 1;
         optional int32 a = 1; | ok | ok |
         int32 a = 1; | FIELD_SCALAR_KIND_CHANGED at M.a | FIELD_SCALAR | sint32 a = 1;
-        int32 a = 1; | FIELD_NUMERIC | FIELD_NUMERIC | repeated int32 a = 1;
+        int32 a = 1; | FIELD_NUMERIC | ok | repeated int32 a = 1;
+        optional int32 a = 1; | FIELD_NUMERIC | FIELD_NUMERIC | repeated int32 a = 1;
         bytes a = 1; | FIELD_KIND | FIELD_KIND | M a = 1;
         N a = 1; | FIELD_NAMED | FIELD_NAMED | M a = 1;
         map<bool, N> a = 1; | ok | ok | map<bool, N> b = 1;
@@ -79,6 +80,12 @@ fn protobuf_goes_by_numbers_and_encodings() {
     let files = "package a; | PACKAGE | PACKAGE | package b;
         message M {} | REQUIRED_FIELD_REMOVED | REQUIRED_FIELD_ADDED | message M { required M a = 1; }";
     check(Protobuf, "@", false, files);
+    let moved = "google.type.Date d = 1; | ok | ok | Date d = 1;
+        google.type.Money m = 1; | FIELD_SCALAR | FIELD_SCALAR | Money m = 1;
+        google.type.Decimal d = 1; | FIELD_NAMED | FIELD_NAMED | confluent.type.Decimal d = 1;";
+    let frame = "syntax='proto3'; package p; message M { @ }
+        message Date { int32 year = 1; } message Money { string units = 2; }";
+    check(Protobuf, frame, false, moved);
 }
 
 #[test]

@@ -53,19 +53,23 @@ fn invalid_protobuf_is_refused_with_its_place() {
     check_refused(
         Protobuf,
         "message M { optional int32 a = ; } => at line 1, column 32
-        message M { optional N a = 1; } => at line 1: name 'N'
-        message M { optional bool a = 1; optional bool b = 1; } => at line 1: field number
-        message M { reserved 'a'; optional bool a = 1; } => in M: the name a is reserved
-        message M { reserved 1 to 5, 3; } => in M: the range from 3
-        message M { option map_entry = true; } => in M: this is no entry
-        syntax = 'proto3'; enum E { A = 1; } => in E:
-        enum E {} => in E:
-        import 'other.proto'; => add a reference
+        message M { optional N a = 1; } => in M: the type N is not defined
+        message M { optional bool a = 1; optional bool b = 1; } => in M: two fields have the number 1
+        message M { optional bool a = 0; } => in M: the field number 0
+        message M { optional bool a = 536870912; } => in M: the field number 536870912
+        message M { bool a = 1; } => column 13: expected optional
+        message M { map<float, M> m = 1; } => the key of a map
+        message M { repeated map<bool, M> m = 1; } => cannot have a label
+        message M { option map_entry = true; } message N { repeated M m = 1; } => needs a key
+        message M {} enum M {} => declares M twice
+        extend M { optional bool b = 1; } => the type M is not defined
+        service S { rpc F(M) returns (M); } => the type M is not defined
+        syntax = 'proto3'; message M { required bool b = 1; } => no required fields
+        package p; syntax = 'proto3'; => the first statement
         /**/ edition = '2023'; => editions
         message M {} /* open => comment
+        option o = 'open; => the string has no end
         message Mä {} => column 10
-        option (unknown) = 1; => unknown
-        package google; message protobuf { message FileOptions {} } => is built in
         nonsense => neither",
     );
 }
@@ -118,40 +122,6 @@ fn spellings_share_a_normal_form() {
     );
 }
 
-const RICH_FILE: &str = r#"package p; import "confluent/meta.proto";
-    import public "google/protobuf/descriptor.proto"; import "confluent/types/decimal.proto";
-    option java_package = "a\"ü\n";
-    extend google.protobuf.FieldOptions { repeated float weight = 5000; }
-    message M {
-      reserved 20 to 29, 40; reserved "old"; extensions 100 to max;
-      map<string, confluent.type.Decimal> by_name = 1 [(weight) = 1.5, (weight) = -1e20];
-      message N { required bytes b = 1 [default = "\0\"\xff", json_name = "x"]; }
-      oneof o { group G = 2 { optional double d = 1 [default = -inf]; } E e = 3 [default = B]; }
-      optional string s = 4 [(confluent.field_meta) = { tags: ["a", "b"] params { key: "k" } }];
-      enum E { option allow_alias = true; A = -1; B = -1; reserved 5 to max; }
-    }
-    service S { rpc F(stream M) returns (M.N) { option deprecated = true; } }"#;
-
-#[test]
-fn a_descriptor_is_printed_and_parsed_back() {
-    let written = define(Protobuf, RICH_FILE);
-    let sent = define(Protobuf, &written.serialized().unwrap());
-    assert_eq!(written.text(), RICH_FILE);
-    assert_eq!(sent.serialized(), written.serialized(), "{}", sent.text());
-    // Some clients count the entry of the map, which precedes N. So the two are not the same.
-    assert_ne!(sent.normal_form(), written.normal_form());
-    let single = define(Protobuf, "message M { map<bool, N> m = 1; message N {} }");
-    assert_eq!(define(Protobuf, &single.serialized().unwrap()).normal_form(), single.normal_form());
-    assert_eq!(written.record_name(None, &framed(&[4, 0, 0])), Some("p.M.N"));
-    for indexes in [[4, 0, 0], [4, 0, 2]] {
-        assert_eq!(single.record_name(None, &framed(&indexes)), Some("M.N"));
-        assert_eq!(
-            define(Protobuf, sent.normal_form()).record_name(None, &framed(&indexes)),
-            Some("p.M.N")
-        );
-    }
-}
-
 #[test]
 fn a_damaged_descriptor_is_refused_or_gives_a_valid_file() {
     let file = "package p; message M { map<bool, E> m = 1; oneof o { group G = 2 {} } reserved 3;
@@ -190,24 +160,10 @@ fn references_are_found_by_name() {
 }
 
 #[test]
-fn the_file_of_descriptors_is_accepted_and_never_linked() {
-    let text = "package google.protobuf; message FileDescriptorProto {} option java_package = 1;
-        message FileOptions { optional int32 java_package = 1; }";
-    assert_eq!(define(Protobuf, text).serialized(), None);
-    for (name, is_valid) in [("google/protobuf/descriptor.proto", true), ("other", false)] {
-        let own = format!("import '{name}'; option java_package = 'a';");
-        assert_eq!(
-            Definition::parse(Protobuf, &own, &[Referenced { name, text }]).is_ok(),
-            is_valid
-        );
-    }
-}
-
-#[test]
 fn what_laxer_registries_have_stored_is_read() {
     for (kind, text, body) in [
         (Avro, r#"{"type":"enum","name":"a-b","symbols":["1"]}"#, &[0][..]),
-        (Protobuf, "message M { optional bool b = 1 [(unknown) = 1]; }", &[0, 8, 1]),
+        (Protobuf, "message M { optional bool b = 1; optional Absent a = 2; }", &[0, 8, 1]),
         (Protobuf, "edition = '2023'; message M { bool b = 1; }", &[0, 8, 1]),
         (Json, r#"{"properties":{"a":{"required":true}}}"#, b"{}"),
     ] {

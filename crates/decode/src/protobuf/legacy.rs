@@ -1,0 +1,86 @@
+//! The rule by which Millrace 0.4.0 took two texts for one version of a subject.
+//!
+//! That release compared the descriptors that protoc would build. It ignored the order of imports,
+//! reserved ranges and fields, and whether the entry of a map was written out.
+
+use super::descriptor::{self, Layout};
+use super::parse::{Extent, parse};
+use super::scalar::json_name;
+use super::schema::{Counting, link};
+use super::source::Files;
+use super::tree::{Field, Message, Setting, Syntax, Value};
+use super::{built_in, print};
+use crate::source::Referenced;
+
+/// Millrace 0.4.0 ended a file with this comment if it printed the file from a descriptor in which
+/// the entry of a map shifted the index of a message.
+const COUNTS_ENTRIES: &str = "// The message indexes of records count the entries of maps.";
+
+pub fn counts_entries(text: &str) -> bool {
+    text.trim_end().ends_with(COUNTS_ENTRIES)
+}
+
+/// `None` if the file has a type or an option that nothing declares.
+pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
+    let sent = descriptor::in_base64(given);
+    let own = match &sent {
+        Some(bytes) => descriptor::read(bytes, &built_in::SCHEMA).ok()?,
+        None => parse(given, Extent::Everything).ok()?,
+    };
+    let mut files = Files::new(own, references).ok()?;
+    let lacks_meta = !files.all().any(|file| file.has_import(built_in::META));
+    let visible = &built_in::FILES[..built_in::FILES.len() - usize::from(lacks_meta)];
+    let schema = link(&files, &files.names().ok()?, Counting::Everything, visible);
+    if let Some(bytes) = &sent {
+        // Only now are the custom options known.
+        files.own = descriptor::read(bytes, &schema).ok()?;
+    }
+    let written = descriptor::write(&files, &files.names().ok()?, &schema, Layout::Protoc);
+    let mut file = descriptor::read_unlimited(&written.bytes, &schema).ok()?;
+    let keeps_order = if sent.is_some() {
+        file.body.messages.iter().any(has_shifted_index)
+    } else {
+        counts_entries(given)
+    };
+    file.syntax = file.syntax.filter(|syntax| *syntax == Syntax::Proto3);
+    if !keeps_order {
+        file.imports.sort();
+    }
+    simplify(&mut file.body, keeps_order);
+    written.is_complete.then(|| format!("{keeps_order} {:?} {}", file.imports, print::print(&file)))
+}
+
+/// Whether an index could mean two nested messages, by whether it counts the entries of maps.
+fn has_shifted_index(owner: &Message) -> bool {
+    let is_written = |inner: &&Message| !inner.is_map_entry();
+    let written = owner.messages.iter().filter(is_written).count();
+    written > 1 && owner.messages.iter().take_while(is_written).count() < written
+        || owner.messages.iter().any(has_shifted_index)
+}
+
+/// Removes the differences that did not count, and makes those visible that the print would hide.
+fn simplify(message: &mut Message, keeps_order: bool) {
+    if !keeps_order {
+        message.reserved.sort();
+        message.enums.iter_mut().for_each(|declared| declared.reserved.sort());
+        message.extension_ranges.sort_by_key(|statement| statement.ranges[0]);
+        if !message.fields.iter().any(|field| field.is_group) {
+            message.fields.sort_by_key(|field| field.number);
+        }
+        message
+            .messages
+            .sort_by_cached_key(|inner| inner.is_map_entry().then(|| inner.name.clone()));
+    }
+    let extensions = message.extends.iter_mut().flat_map(|extend| &mut extend.fields);
+    for field in message.fields.iter_mut().chain(extensions) {
+        let Field { name, options, type_name, is_group, oneof, .. } = field;
+        let implied = Setting::standard("json_name", Value::text(json_name(name).as_bytes()));
+        options.retain(|option| *option != implied);
+        if let Some(oneof) = oneof.take().map(|index| &message.oneofs[index]) {
+            type_name.insert_str(0, &format!("oneof {} ", oneof.name));
+        }
+        type_name.push_str(if *is_group { " group" } else { "" });
+    }
+    message.oneofs.sort_by(|one, other| one.name.cmp(&other.name));
+    message.messages.iter_mut().for_each(|inner| simplify(inner, keeps_order));
+}
