@@ -108,6 +108,6 @@ function unknownSchemas({ problem }) {
   const cause = session.schema_registry
     ? "The console only reads from the schema registry that its settings name, and writes without a schema."
     : problem && `The subjects of this topic are unknown: ${problem.replace(/\.$/, "")}.`;
-  const effect = "Consumers that expect a schema fail at a message without one.";
+  const effect = "Consumers that expect a schema cannot read a message without one.";
   return cause && banner("warn", `${cause} ${effect}`);
 }

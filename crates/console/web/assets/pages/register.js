@@ -32,7 +32,7 @@ export function registerSchema(subject, latest) {
     wide: true,
     content: [
       !subject && field("Subject", name, hint),
-      fields(field("Format", type)),
+      field("Format", type),
       field("Schema", text),
       references.element,
       checker.element,
@@ -119,7 +119,7 @@ function verdictBanner({ compatible, reasons, level, latest_version, same_versio
 function referenceEditor(initial) {
   /** @type {Set<() => Api.NewSchema["references"][number]>} */
   const readers = new Set();
-  const rows = h("div", "stack close optional");
+  const rows = h("div", "stack optional");
   const changed = () => rows.dispatchEvent(new Event("input", { bubbles: true }));
 
   /** @param {Api.Schema["references"][number]} [reference] */
@@ -131,8 +131,8 @@ function referenceEditor(initial) {
     const read = () => ({ name: name.value, subject: subject.value, version: numberOf(version) });
     const line = fields(
       field("Reference name", name),
-      field("Its subject", subject),
-      field("Its version", version),
+      field("Reference subject", subject),
+      field("Reference version", version),
       iconButton("trash", "Remove the reference", () => {
         readers.delete(read);
         line.remove();

@@ -40,7 +40,7 @@ export function schemaChooser(part, subjects, changed) {
   const versions = versionChooser(part, subject);
   const warning = banner(
     "warn",
-    `This topic has the subject ${subjects[0]}. Consumers that use it fail at a ${part.toLowerCase()} without a schema.`,
+    `This topic has the subject ${subjects[0]}. Consumers that expect its schema cannot read a ${part.toLowerCase()} without one.`,
   );
   const element = h(
     "div",
@@ -95,7 +95,10 @@ function versionChooser(part, subject) {
     const query = { subject: subject(), version: version.value };
     const schema = await get("schema", query, signal);
     const summary = h("summary", "", `Show the ${part.toLowerCase()} schema`);
-    fill(text, h("details", "", summary, schemaText(schema)));
+    fill(
+      text,
+      h("details", "", summary, h("div", { class: "scroll", tabindex: 0 }, schemaText(schema))),
+    );
     if (schema.type !== "PROTOBUF") return;
     const { items } = await get("schemas/messages", query, signal);
     setChoices(message, items, message.value);
