@@ -4,6 +4,7 @@ mod candidate;
 mod compatibility;
 mod configure;
 mod delete;
+mod identity;
 mod list;
 mod read;
 mod register;
@@ -121,16 +122,17 @@ pub(crate) fn definition_of(registry: &Registry, version: &Version) -> Result<De
     Ok(Definition::parse_stored(schema.kind, &schema.text, &references)?)
 }
 
-fn referenced<'a>(texts: Vec<(&'a str, &'a str)>) -> Vec<Referenced<'a>> {
+pub(crate) fn referenced<'a>(texts: Vec<(&'a str, &'a str)>) -> Vec<Referenced<'a>> {
     texts.into_iter().map(|(name, text)| Referenced { name, text }).collect()
 }
 
 impl<'a> Draft<'a> {
     fn answer(&mut self) -> Result<String> {
         let json = match self.route.verb {
-            Verb::Probe => json!({}),
-            Verb::Associations => json!([]),
+            // Brokers answer the last three themselves, with `Route::fixed_answer`.
+            Verb::Probe | Verb::Associations | Verb::ClusterId | Verb::Release => json!({}),
             Verb::Status => self.status(),
+            Verb::LegacyConflicts => self.legacy_conflicts(),
             Verb::Types => json!(["JSON", "PROTOBUF", "AVRO"]),
             Verb::ById | Verb::ByGuid => self.by_id()?,
             Verb::TextById => return self.by_id().map(bare_text),

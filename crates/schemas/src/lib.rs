@@ -9,6 +9,7 @@
 //!
 //! The crate `decode` knows the three formats.
 
+mod annotation;
 mod cache;
 mod decide;
 pub mod limits;
@@ -37,4 +38,4 @@ pub use registry::{Registry, Size};
 pub use route::{Need, Route};
 pub use settings::Loss;
 pub use shard::{RegistryShard, Request};
-pub use survey::Survey;
+pub use survey::{GENERAL_DIFFERENCES, Survey};

@@ -79,7 +79,13 @@ pub const INLINE_CHECK_BYTES: usize = 256 << 10;
 pub const MAX_CHECKED_BATCH_BYTES: usize = 32 << 20;
 
 /// The problems that a survey lists one by one.
-pub const MAX_LISTED_PROBLEMS: usize = 100;
+pub const MAX_LISTED_PROBLEMS: usize = 100_000;
+
+/// The versions of Millrace 0.4.0 that `doctor` is told about.
+pub const MAX_LISTED_CONFLICTS: usize = 1_000;
+
+/// The contexts with a subject of one name that a look-up searches. It parses the schema for each of them.
+pub const MAX_SEARCHED_CONTEXTS: usize = 100;
 
 /// A check that has taken this long on a thread that serves sockets goes on on another thread.
 pub const INLINE_CHECK_TIME: Duration = Duration::from_millis(2);

@@ -109,7 +109,8 @@ impl Question {
     /// Whether the answer may need a parsed schema, which can take long.
     pub fn may_parse(&self) -> bool {
         let Question::Call(call) = self else { return false };
-        call.method == "POST" || ["format=", "warn="].iter().any(|name| call.path.contains(name))
+        let marks = ["format=", "warn=", "v1/conflicts"];
+        call.method == "POST" || marks.iter().any(|mark| call.path.contains(mark))
     }
 
     /// Whether this reply may leave only with the proof that its state is the newest (SCHEMA-7).

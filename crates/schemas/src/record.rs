@@ -8,7 +8,8 @@ use millrace_decode::SchemaType;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::schema::{Reference, Schema, Version, annotation, parse_guid};
+use crate::annotation::stored_text;
+use crate::schema::{Origin, Reference, Schema, Version, parse_guid};
 use crate::settings::{Config, Mode};
 use crate::subject::Subject;
 
@@ -68,6 +69,7 @@ struct StoredVersion {
     rule_set: Option<Value>,
     deleted: Option<bool>,
     millrace_owner: Option<String>,
+    millrace_origin: Option<Origin>,
 }
 
 #[derive(Deserialize)]
@@ -123,6 +125,7 @@ impl Record {
             RecordValue::Version(version) => {
                 let mut value = version.json();
                 value["deleted"] = version.is_deleted.into();
+                value["millraceOrigin"] = json!(version.origin);
                 if let Some(owner) = version.owner {
                     value["millraceOwner"] = format!("{owner:032x}").into();
                 }
@@ -216,11 +219,13 @@ impl StoredVersion {
             kind,
             text: self.schema,
             references: self.references.unwrap_or_default(),
-            metadata: self.metadata.and_then(annotation),
-            rule_set: self.rule_set.and_then(annotation),
+            metadata: self.metadata.map(stored_text),
+            rule_set: self.rule_set.map(stored_text),
         };
         let hashed =
             || Some(u128::from_be_bytes(BASE64_STANDARD.decode(self.md5?).ok()?.try_into().ok()?));
+        // Of all registries, only Millrace writes the GUID into the record.
+        let unnamed_origin = if self.guid.is_some() { Origin::Legacy } else { Origin::Adopted };
         let guid = self.guid.as_deref().and_then(parse_guid).or_else(hashed);
         Ok(Version {
             subject: subject.clone(),
@@ -230,7 +235,8 @@ impl StoredVersion {
             schema: Arc::new(schema),
             is_deleted: self.deleted == Some(true),
             owner: self.millrace_owner.as_deref().and_then(parse_guid),
-            normal_digest: OnceLock::new(),
+            origin: self.millrace_origin.unwrap_or(unnamed_origin),
+            identity: OnceLock::new(),
         })
     }
 }

@@ -36,7 +36,7 @@ pub enum Code {
     /// The route lacks this method.
     NoMethod = 405,
     /// The schema is incompatible with an earlier version.
-    Incompatible = 409,
+    Incompatible = 40901,
     /// The body asks for something that the registry lacks.
     Unsupported = 422,
     /// The schema is invalid.

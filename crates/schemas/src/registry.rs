@@ -98,7 +98,9 @@ impl Registry {
             self.bytes_by_owner.insert(owner, self.bytes_of(owner) + version.bytes());
         }
         self.by_id.insert((version.id, place.clone()));
-        self.by_guid.insert((version.guid, place.clone()));
+        for guid in version.guids() {
+            self.by_guid.insert((guid, place.clone()));
+        }
         for referenced in version.referenced() {
             self.referrers.insert((referenced, place.clone()));
         }
@@ -115,7 +117,9 @@ impl Registry {
             };
         }
         self.by_id.remove(&(version.id, place.clone()));
-        self.by_guid.remove(&(version.guid, place.clone()));
+        for guid in version.guids() {
+            self.by_guid.remove(&(guid, place.clone()));
+        }
         for referenced in version.referenced() {
             self.referrers.remove(&(referenced, place.clone()));
         }
@@ -158,6 +162,18 @@ impl Registry {
             .filter(move |version| with_deleted || !version.is_deleted)
     }
 
+    /// The subjects that a call for `subject` searches, in order. A plain name also stands for the subjects of
+    /// that name in other contexts, so that a client without a context can read what others have written.
+    pub(crate) fn namesakes(&self, subject: &Subject) -> Vec<Subject> {
+        let is_plain = subject.context.is_empty() && !subject.name.is_empty();
+        let contexts = self.highest_ids.keys().take_while(|_| is_plain);
+        let others = contexts
+            .filter(|context| !context.is_empty())
+            .map(|context| Subject { context: context.clone(), name: subject.name.clone() })
+            .filter(|other| self.versions_of(other, true).next().is_some());
+        [subject.clone()].into_iter().chain(others).collect()
+    }
+
     /// The versions with this id in one context. Another registry may have given the id to several schemas, so
     /// those that are not deleted come first.
     pub(crate) fn with_id(&self, context: &str, id: i32) -> Vec<&Version> {
@@ -168,8 +184,11 @@ impl Registry {
         found
     }
 
+    /// The versions that a GUID finds. Those that are served with this GUID come first.
     pub(crate) fn with_guid(&self, guid: u128) -> impl Iterator<Item = &Version> {
-        self.indexed(&self.by_guid, guid)
+        let all = || self.indexed(&self.by_guid, guid);
+        let own = all().filter(move |version| version.guid == guid);
+        own.chain(all().filter(move |version| version.guid != guid))
     }
 
     /// The versions that reference this one directly.
@@ -222,6 +241,15 @@ impl Registry {
         let given =
             scopes(subject).into_iter().filter_map(|scope| self.configs.get(&scope).copied());
         given.chain([default]).fold(Config::default(), Config::or)
+    }
+
+    /// The settings that Confluent's registry would apply: only the nearest that exist, without inheritance.
+    /// A context does not see the settings of the default context there.
+    pub(crate) fn confluent_config_of(&self, subject: &Subject) -> Config {
+        let [own, context, _, global] = scopes(subject);
+        let nearest = [own, context, global].into_iter().find_map(|scope| self.configs.get(&scope));
+        let default = Config { compatibility_level: Some(Level::default()), ..Config::default() };
+        nearest.copied().unwrap_or_default().or(default)
     }
 
     /// The mode in force.

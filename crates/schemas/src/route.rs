@@ -1,7 +1,10 @@
 //! The routes of the REST interface, and the right that each needs (SCHEMA-15).
 
+use std::fmt::Display;
+
 use millrace_model::Operation;
 use percent_encoding::percent_decode_str;
+use serde_json::json;
 
 use crate::limits::MAX_PATH_BYTES;
 use crate::refusal::{Code, Result};
@@ -34,6 +37,9 @@ pub enum Need<'a> {
 pub enum Verb {
     Probe,
     Status,
+    LegacyConflicts,
+    ClusterId,
+    Release,
     Types,
     Schemas,
     ById,
@@ -69,6 +75,9 @@ const ROUTES: &[(&str, &str, Verb)] = &[
     ("GET", "", Verb::Probe),
     ("POST", "", Verb::Probe),
     ("GET", "v1/status", Verb::Status),
+    ("GET", "v1/conflicts", Verb::LegacyConflicts),
+    ("GET", "v1/metadata/id", Verb::ClusterId),
+    ("GET", "v1/metadata/version", Verb::Release),
     ("GET", "schemas", Verb::Schemas),
     ("GET", "schemas/types", Verb::Types),
     ("GET", "schemas/ids/*", Verb::ById),
@@ -167,6 +176,7 @@ impl Route {
             | Verb::Versions
             | Verb::Referrers
             | Verb::Check
+            | Verb::LegacyConflicts
             | Verb::Status => Operation::Describe,
             _ => return Need::Nothing,
         };
@@ -182,10 +192,19 @@ impl Route {
         matches!(self.verb, Verb::Register | Verb::SetConfig | Verb::SetMode)
     }
 
-    /// Whether the answer is an empty list in any state, so that it needs no leader. Serializers ask
-    /// for associations, and some take a 404 only from the last of their URLs, which may be down.
-    pub fn lists_nothing(&self) -> bool {
-        self.verb == Verb::Associations
+    /// The answer, if it is the same in any state and so needs no leader. Serializers ask for associations,
+    /// and some take a 404 only from the last of their URLs, which may be down.
+    pub fn fixed_answer(&self, cluster_id: impl Display) -> Option<String> {
+        let answer = match self.verb {
+            Verb::Associations => json!([]),
+            Verb::ClusterId => {
+                let clusters = json!({"kafka-cluster": cluster_id.to_string(), "schema-registry-cluster": "schema-registry"});
+                json!({"scope": {"path": [], "clusters": clusters}, "id": ""})
+            }
+            Verb::Release => json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "unknown"}),
+            _ => return None,
+        };
+        Some(answer.to_string())
     }
 
     /// Whether brokers cache the answer (SCHEMA-8).

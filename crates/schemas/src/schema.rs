@@ -3,10 +3,11 @@
 use std::sync::{Arc, OnceLock};
 
 use md5::{Digest, Md5};
-use millrace_decode::{SchemaId, SchemaType};
+use millrace_decode::{Definition, SchemaId, SchemaType};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::annotation::{self, metadata_content, rules_content};
 use crate::limits::ENTRY_BYTES;
 use crate::subject::Subject;
 
@@ -28,7 +29,7 @@ pub struct Schema {
     pub kind: SchemaType,
     pub text: String,
     pub references: Vec<Reference>,
-    /// JSON as [`annotation`] writes it, which only clients read. So is `rule_set`.
+    /// JSON from [`annotation::stored_text`], as is `rule_set`.
     pub metadata: Option<String>,
     pub rule_set: Option<String>,
 }
@@ -45,8 +46,42 @@ pub struct Version {
     pub is_deleted: bool,
     /// The digest of the principal in whose share the version counts (SCHEMA-22).
     pub owner: Option<u128>,
-    /// The digest of the normal form, once a decision has parsed the schema.
-    pub normal_digest: OnceLock<u128>,
+    pub origin: Origin,
+    /// Set once a decision has parsed the schema; `None` if the schema does not parse.
+    pub identity: OnceLock<Option<Identity>>,
+}
+
+/// Who has given a version its id, which decides the texts that find the version (SCHEMA-10).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Origin {
+    /// This registry, by Confluent's rule.
+    Registered,
+    /// Another registry. The version was adopted or imported.
+    Adopted,
+    /// Millrace 0.4.0.
+    Legacy,
+}
+
+/// What the comparison of two parsed schemas needs.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The digest of [`Definition::identity`].
+    pub exact: u128,
+    /// The digest of [`Definition::legacy_identity`].
+    pub legacy: u128,
+    /// A Protobuf message whose nested messages are numbered differently by different clients.
+    pub ambiguous_message: Option<String>,
+}
+
+impl Identity {
+    pub fn of(definition: &Definition) -> Identity {
+        Identity {
+            exact: digest(&definition.identity()),
+            legacy: digest(&definition.legacy_identity()),
+            ambiguous_message: definition.index_ambiguity(),
+        }
+    }
 }
 
 impl Reference {
@@ -57,15 +92,40 @@ impl Reference {
 }
 
 impl Schema {
-    /// The GUID (SCHEMA-9).
+    /// The GUID that Confluent's registry gives this schema (SCHEMA-9).
     pub fn guid(&self) -> u128 {
+        let (metadata, rules) = self.annotations();
+        self.hash([(1, metadata.as_deref()), (1, rules.as_deref())])
+    }
+
+    /// The GUID that Millrace 0.4.0 gave this schema.
+    fn legacy_guid(&self) -> u128 {
+        let metadata = without_empty(self.metadata.as_deref());
+        self.hash([(1, metadata), (2, without_empty(self.rule_set.as_deref()))])
+    }
+
+    /// Whether one id may stand for both schemas.
+    pub fn is_same(&self, other: &Schema) -> bool {
+        (self.kind, &self.text, &self.references) == (other.kind, &other.text, &other.references)
+            && self.annotations() == other.annotations()
+    }
+
+    /// The content of the metadata and of the rules, whatever their spelling.
+    pub fn annotations(&self) -> (Option<String>, Option<String>) {
+        let metadata = self.metadata.as_deref().map(annotation::parse);
+        let rule_set = self.rule_set.as_deref().map(annotation::parse);
+        (metadata.as_ref().map(metadata_content), rule_set.as_ref().map(rules_content))
+    }
+
+    /// Each annotation comes with the byte that precedes it.
+    fn hash(&self, annotations: [(u8, Option<&str>); 2]) -> u128 {
         let mut hash = Md5::new_with_prefix(&self.text);
         for reference in &self.references {
             hash.update(&reference.name);
             hash.update(&reference.subject);
             hash.update(reference.version.to_be_bytes());
         }
-        for (mark, annotation) in [(1, &self.metadata), (2, &self.rule_set)] {
+        for (mark, annotation) in annotations {
             if let Some(text) = annotation {
                 hash.update([mark]);
                 hash.update(text);
@@ -78,6 +138,17 @@ impl Schema {
 impl Version {
     pub fn place(&self) -> SubjectVersion {
         (self.subject.clone(), self.number)
+    }
+
+    /// The GUIDs that find this version. With metadata or rules, Confluent's registry and Millrace 0.4.0
+    /// have given out different ones, and records may have either in a header.
+    pub fn guids(&self) -> Vec<u128> {
+        let schema = &self.schema;
+        let is_plain = schema.metadata.is_none() && schema.rule_set.is_none();
+        if is_plain || self.origin == Origin::Registered {
+            return vec![self.guid];
+        }
+        vec![self.guid, schema.guid(), schema.legacy_guid()]
     }
 
     /// The versions that this one references directly.
@@ -108,9 +179,9 @@ impl Version {
         if !schema.references.is_empty() {
             json["references"] = json!(schema.references);
         }
-        for (name, annotation) in [("metadata", &schema.metadata), ("ruleSet", &schema.rule_set)] {
-            if let Some(text) = annotation {
-                json[name] = serde_json::from_str(text).unwrap_or_default();
+        for (name, text) in [("metadata", &schema.metadata), ("ruleSet", &schema.rule_set)] {
+            if let Some(text) = text {
+                json[name] = annotation::parse(text);
             }
         }
         if self.is_deleted {
@@ -136,23 +207,7 @@ pub fn parse_guid(text: &str) -> Option<u128> {
     u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32)
 }
 
-/// Metadata or rules in one spelling. Clients differ in whether they send what is null or empty.
-pub fn annotation(mut value: Value) -> Option<String> {
-    prune(&mut value).then(|| value.to_string())
-}
-
-/// Removes the fields without content, and returns whether anything is left.
-fn prune(value: &mut Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Object(fields) => {
-            fields.retain(|_, field| prune(field));
-            !fields.is_empty()
-        }
-        Value::Array(items) => {
-            items.retain_mut(prune);
-            !items.is_empty()
-        }
-        _ => true,
-    }
+/// Metadata or rules as Millrace 0.4.0 saw them, which took an empty object for none.
+pub fn without_empty(annotation: Option<&str>) -> Option<&str> {
+    annotation.filter(|text| *text != "{}")
 }

@@ -50,6 +50,8 @@ pub struct Config {
     pub compatibility_policy: Option<Policy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub validate_new_schemas: Option<bool>,
     /// Only of the registry's own subject: no id up to this one is given out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_id: Option<i32>,
@@ -118,6 +120,7 @@ impl Config {
             compatibility_level: self.compatibility_level.or(inherited.compatibility_level),
             compatibility_policy: self.compatibility_policy.or(inherited.compatibility_policy),
             normalize: self.normalize.or(inherited.normalize),
+            validate_new_schemas: self.validate_new_schemas.or(inherited.validate_new_schemas),
             ..self
         }
     }
@@ -128,9 +131,9 @@ pub fn named<T: DeserializeOwned>(name: &str) -> Option<T> {
     serde_json::from_value(name.trim().to_ascii_uppercase().into()).ok()
 }
 
-/// The first of these settings that this registry lacks.
-pub fn unsupported(settings: &serde_json::Value) -> Option<&'static str> {
-    UNSUPPORTED.into_iter().find(|name| {
+/// Those of the settings that this registry lacks.
+pub fn unsupported(settings: &serde_json::Value) -> impl Iterator<Item = &'static str> {
+    UNSUPPORTED.into_iter().filter(|name| {
         let value = &settings[name];
         !value.is_null() && value != "" && value != false
     })

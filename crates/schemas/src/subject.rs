@@ -45,6 +45,11 @@ impl Subject {
         topic.unwrap_or(&self.name)
     }
 
+    /// Whether the subject has the schemas of a topic's keys.
+    pub fn is_key(&self) -> bool {
+        self.name.ends_with("-key")
+    }
+
     /// Refuses a name under which nothing may be stored.
     pub fn check(&self) -> Result<()> {
         let is_of_context = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);

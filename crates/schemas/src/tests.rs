@@ -1,6 +1,7 @@
 //! A registry with its log in memory, and the calls of `tests/calls.txt`.
 
 mod adoption;
+mod legacy;
 mod records;
 
 use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard};

@@ -1,17 +1,18 @@
-//! The schema in the body of a call, and which stored version is the same (SCHEMA-10).
+//! The schema in the body of a call.
 
 use millrace_decode::limits::MAX_REFERENCES;
-use millrace_decode::{Definition, SchemaType};
-use millrace_model::set_of;
+use millrace_decode::{Definition, Referenced, SchemaType};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{Draft, definition_of, referenced};
+use super::{Draft, referenced};
+use crate::annotation::stored_text;
 use crate::limits::{MAX_ANNOTATION_BYTES, MAX_NAME_BYTES};
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::{missing_reference, too_many_references};
-use crate::schema::{Reference, Schema, Version, annotation, digest};
+use crate::schema::{Identity, Reference, Schema};
+use crate::subject::Subject;
 
 const EXAMPLE: &str = r#"{"schemaType": "AVRO", "schema": "{\"type\": \"string\"}"}"#;
 
@@ -20,15 +21,20 @@ pub struct Candidate {
     /// As it would be stored.
     pub schema: Schema,
     pub definition: Definition,
-    pub normal_digest: u128,
+    pub identity: Identity,
+    /// The text as the caller has sent it.
+    pub sent_text: String,
     /// Why it cannot be a new version. An adopted or imported version may have the same flaw.
     pub flaw: Option<Refusal>,
     /// The id that the caller has chosen.
     pub id: Option<i32>,
     /// The number that the caller has chosen for the version.
     pub number: Option<i32>,
-    has_own_metadata: bool,
-    has_own_rules: bool,
+    /// Whether the caller has sent version -1, which asks that the schema be the latest version.
+    pub must_be_latest: bool,
+    /// False if the metadata is that of the latest version, because the caller has sent none.
+    pub has_own_metadata: bool,
+    pub has_own_rules: bool,
 }
 
 #[derive(Deserialize)]
@@ -45,52 +51,52 @@ struct Body<'a> {
     version: Option<i32>,
 }
 
-impl<'a> Draft<'a> {
-    /// Reads and parses the schema of the body.
-    pub(super) fn candidate(&mut self) -> Result<Candidate> {
+impl Draft<'_> {
+    /// Reads and parses the schema of the body, for this subject.
+    pub(super) fn candidate(&mut self, subject: &Subject) -> Result<Candidate> {
         let body: Body<'_> = self.read_body(Code::InvalidSchema, EXAMPLE)?;
-        // Clients send 0 or -1 for none.
+        // Clients send 0 or -1 for no id, and 0 for no version.
         let id = body.id.filter(|id| *id > 0);
         let number = body.version.filter(|number| *number > 0);
+        let must_be_latest = body.version == Some(-1);
         let has_own_metadata = body.metadata.is_some() || id.is_some();
         let has_own_rules = body.rule_set.is_some() || id.is_some();
-        let mut schema = self.sent_schema(body, id.is_none())?;
-        self.settle_references(&mut schema.references)?;
-        let subject = &self.route.subject;
-        let references = referenced(self.registry.resolve(subject, &schema.references)?);
-        let (definition, flaw) = match Definition::parse(schema.kind, &schema.text, &references) {
-            Ok(definition) => (definition, None),
-            Err(flaw) => match Definition::parse_stored(schema.kind, &schema.text, &references) {
-                Ok(definition) => (definition, Some(flaw.into())),
-                Err(_) => return Err(flaw.into()),
-            },
-        };
-        let is_descriptor =
-            schema.kind == SchemaType::Protobuf && !schema.text.contains([';', '{']);
-        let normalizes = id.is_none() && self.registry.config_of(subject).normalize == Some(true);
-        if self.route.flag("normalize")? || normalizes {
-            schema.text = definition.normal_form().to_owned();
+        let mut schema = self.sent_schema(subject, body, id.is_none())?;
+        self.settle_references(subject, &mut schema.references)?;
+        let config = self.registry.config_of(subject);
+        let sent_text = schema.text.clone();
+        let sent_references = schema.references.clone();
+        let references = referenced(self.registry.resolve(subject, &sent_references)?);
+        let (definition, flaw) = parse(schema.kind, &sent_text, &references)?;
+        let mut identity = Identity::of(&definition);
+        let is_descriptor = schema.kind == SchemaType::Protobuf && !sent_text.contains([';', '{']);
+        if self.route.flag("normalize")? || (id.is_none() && config.normalize == Some(true)) {
+            definition.normal_form().clone_into(&mut schema.text);
             schema.references.sort();
+            schema.references.dedup();
+            let normal = Definition::parse_stored(schema.kind, &schema.text, &references)?;
+            identity = Identity { legacy: identity.legacy, ..Identity::of(&normal) };
         } else if id.is_none() || is_descriptor {
             // An import keeps its text, and so its GUID.
-            schema.text = definition.text().to_owned();
+            definition.text().clone_into(&mut schema.text);
         }
-        let normal_digest = digest(definition.normal_form());
         Ok(Candidate {
             schema,
             definition,
-            normal_digest,
-            flaw,
+            identity,
+            sent_text,
+            flaw: flaw.filter(|_| config.validate_new_schemas != Some(false)),
             id,
             number,
+            must_be_latest,
             has_own_metadata,
             has_own_rules,
         })
     }
 
     /// If it `inherits`, the latest version gives what the body leaves out: metadata, rules, or the schema itself.
-    fn sent_schema(&self, body: Body<'_>, inherits: bool) -> Result<Schema> {
-        let latest = self.registry.versions_of(&self.route.subject, false).next_back();
+    fn sent_schema(&self, subject: &Subject, body: Body<'_>, inherits: bool) -> Result<Schema> {
+        let latest = self.registry.versions_of(subject, false).next_back();
         let latest = latest.filter(|_| inherits).map(|version| &*version.schema);
         let metadata = read_annotation(
             "metadata",
@@ -127,8 +133,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Requires the right to read each reference, and gives those to the latest version their number.
-    fn settle_references(&mut self, references: &mut [Reference]) -> Result<()> {
-        let owner = &self.route.subject;
+    fn settle_references(&mut self, owner: &Subject, references: &mut [Reference]) -> Result<()> {
         if references.len() > MAX_REFERENCES {
             return Err(too_many_references());
         }
@@ -150,36 +155,22 @@ impl<'a> Draft<'a> {
         }
         Ok(())
     }
+}
 
-    /// The last of `versions` with the candidate's text, or else with its normal form.
-    pub(super) fn find_same(
-        &self,
-        candidate: &Candidate,
-        versions: impl IntoIterator<Item = &'a Version>,
-    ) -> Option<&'a Version> {
-        let sent = &candidate.schema;
-        let references = set_of(&sent.references);
-        let alike = Vec::from_iter(versions.into_iter().filter(|Version { schema, .. }| {
-            schema.kind == sent.kind
-                && set_of(&schema.references) == references
-                && (!candidate.has_own_metadata || schema.metadata == sent.metadata)
-                && (!candidate.has_own_rules || schema.rule_set == sent.rule_set)
-        }));
-        let by_text = alike.iter().copied().rfind(|version| version.schema.text == sent.text);
-        by_text.or_else(|| {
-            alike
-                .into_iter()
-                .rfind(|version| self.normal_digest(version) == candidate.normal_digest)
-        })
-    }
-
-    /// A version that does not parse is like no other.
-    fn normal_digest(&self, version: &Version) -> u128 {
-        let parse = || {
-            definition_of(self.registry, version).map_or(0, |parsed| digest(parsed.normal_form()))
-        };
-        *version.normal_digest.get_or_init(parse)
-    }
+/// The schema, and the reason if only a stored version may be like it.
+fn parse(
+    kind: SchemaType,
+    text: &str,
+    references: &[Referenced],
+) -> Result<(Definition, Option<Refusal>)> {
+    let mut flaw: Refusal = match Definition::parse(kind, text, references) {
+        Ok(definition) => return Ok((definition, None)),
+        Err(flaw) => flaw.into(),
+    };
+    let Ok(definition) = Definition::parse_stored(kind, text, references) else { return Err(flaw) };
+    flaw.message +=
+        ". To register it as it is, set validateNewSchemas to false in the subject's config.";
+    Ok((definition, Some(flaw)))
 }
 
 fn read_annotation(
@@ -194,7 +185,7 @@ fn read_annotation(
     }
     // In its record it lies one level deeper, and must still be readable there.
     match serde_json::from_str::<[Value; 1]>(&format!("[{text}]")) {
-        Ok([value @ Value::Object(_)]) => Ok(annotation(value)),
+        Ok([value @ Value::Object(_)]) => Ok(Some(stored_text(value))),
         _ => Err(Code::InvalidSchema.because(format!(
             "Invalid schema: {name} is no JSON object, or is nested too deeply."
         ))),

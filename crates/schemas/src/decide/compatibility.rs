@@ -22,8 +22,16 @@ impl<'a> Draft<'a> {
         } else {
             vec![self.named_version(false)?]
         };
-        let mut candidate = self.candidate()?;
-        candidate.flaw.take().map_or(Ok(()), Err)?;
+        let parsed = self.candidate(&self.route.subject);
+        let parsed = parsed.and_then(|mut parsed| parsed.flaw.take().map_or(Ok(parsed), Err));
+        // Millrace's own commands send `warn`, and get the error, since they advise differently on it.
+        let lists_errors = self.route.flag("verbose")? && !self.route.flag("warn")?;
+        let candidate = match parsed {
+            Err(why) if lists_errors && why.code == Code::InvalidSchema => {
+                return Ok(json!({"is_compatible": false, "messages": [why.message]}));
+            }
+            parsed => parsed?,
+        };
         let conflicts = self.conflicts(&candidate, &earlier)?;
         let mut answer = json!({"is_compatible": conflicts.is_empty()});
         if self.route.flag("verbose")? {

@@ -26,7 +26,7 @@ impl Draft<'_> {
     pub(super) fn set_config(&mut self) -> Result<Value> {
         let subject = &self.route.subject;
         let body = self.read_settings(r#"{"compatibility": "FULL"}"#)?;
-        if let Some(name) = unsupported(&body) {
+        if let Some(name) = unsupported(&body).next() {
             return Err(Code::Unsupported
                 .because(format!("This registry lacks the setting {name}; leave it out.")));
         }
@@ -40,8 +40,8 @@ impl Draft<'_> {
                 Code::InvalidLevel,
                 "STRICT or LENIENT",
             )?,
-            normalize: serde_json::from_value(body["normalize"].clone())
-                .map_err(|_| Code::Unsupported.because("normalize must be true or false."))?,
+            normalize: switch(&body, "normalize")?,
+            validate_new_schemas: switch(&body, "validateNewSchemas")?,
             ..Config::default()
         };
         if sent == Config::default() {
@@ -146,6 +146,12 @@ impl Draft<'_> {
         }
         Ok(())
     }
+}
+
+/// A field of the body that is true or false.
+fn switch(body: &Value, name: &str) -> Result<Option<bool>> {
+    serde_json::from_value(body[name].clone())
+        .map_err(|_| Code::Unsupported.because(format!("{name} must be true or false.")))
 }
 
 /// A field of the body that has one of some `words`.

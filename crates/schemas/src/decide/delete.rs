@@ -35,12 +35,10 @@ impl Draft<'_> {
                 Some(RecordValue::DeletedUpTo(last)),
             ));
         }
-        self.remove_settings(subject);
         Ok(versions.iter().map(|version| version.number).collect())
     }
 
     pub(super) fn delete_version(&mut self) -> Result<Value> {
-        let subject = &self.route.subject;
         let is_permanent = self.route.flag("permanent")?;
         let version = self.named_version(is_permanent || self.route.version()?.is_some())?;
         let what = format!("version {} of {}", version.number, self.scope());
@@ -55,9 +53,6 @@ impl Draft<'_> {
             self.remove(&[version]);
         } else {
             self.records.push(Record::of_version(Version { is_deleted: true, ..version.clone() }));
-        }
-        if self.registry.versions_of(subject, is_permanent).nth(1).is_none() {
-            self.remove_settings(subject);
         }
         Ok(version.number.into())
     }
@@ -124,6 +119,7 @@ impl Draft<'_> {
         self.records.extend(keys.map(|key| Record::new(key, None)));
         if self.registry.versions_of(subject, true).count() == versions.len() {
             self.records.push(Record::new(Key::DeleteSubject(subject.clone()), None));
+            self.remove_settings(subject);
         }
         if Planted::ForgetsHighestId.is_here() {
             return;
@@ -131,7 +127,7 @@ impl Draft<'_> {
         self.records.push(self.registry.highest_id_record(&subject.context));
     }
 
-    /// Level and mode go with the last version.
+    /// Level and mode go when the last version is deleted permanently.
     fn remove_settings(&mut self, subject: &Subject) {
         if self.registry.configs.contains_key(subject) && *subject != Subject::own(&subject.context)
         {

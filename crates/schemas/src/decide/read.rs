@@ -4,6 +4,7 @@ use millrace_decode::SchemaType;
 use serde_json::Value;
 
 use super::{Draft, definition_of, no_schema, warn};
+use crate::annotation;
 use crate::refusal::{Code, Refusal, Result};
 use crate::route::Verb;
 use crate::schema::{Version, parse_guid};
@@ -24,14 +25,25 @@ impl<'a> Draft<'a> {
         // A reference gives no right to learn which version is the latest.
         let place = (self.route.subject.clone(), self.route.version()?.unwrap_or(0));
         self.access.require_any(self.registry, &[place])?;
-        self.show(self.named_version(self.route.flag("deleted")?)?)
+        let with_deleted = self.route.flag("deleted")?;
+        let version = self.named_version(with_deleted).or_else(|missing| {
+            let namesakes = self.registry.namesakes(&self.route.subject);
+            let found =
+                namesakes.iter().find_map(|other| self.version_in(other, with_deleted).ok());
+            found.ok_or(missing)
+        })?;
+        // The right that a reference gives holds only for the referenced version.
+        if version.subject != self.route.subject {
+            self.access.require_any(self.registry, &[version.place()])?;
+        }
+        self.show(version)
     }
 
     /// The latest version whose metadata has the properties of the query.
     pub(super) fn by_metadata(&self) -> Result<Value> {
         let has_all = |version: &&Version| {
             let text = version.schema.metadata.as_deref().unwrap_or_default();
-            let metadata: Value = serde_json::from_str(text).unwrap_or_default();
+            let metadata = annotation::parse(text);
             let mut wanted = self.route.parameters("key").zip(self.route.parameters("value"));
             wanted.all(|(key, value)| metadata["properties"][key] == value)
         };
@@ -53,10 +65,20 @@ impl<'a> Draft<'a> {
                 parse_guid(item).into_iter().flat_map(|guid| self.registry.with_guid(guid)),
             )
         } else {
-            item.parse().map(|id| self.registry.with_id(&hint.context, id)).unwrap_or_default()
+            item.parse().map(|id| self.uses_of_id(id, &hint)).unwrap_or_default()
         };
-        found.sort_by_key(|version| version.subject != hint);
+        found.sort_by_key(|version| version.subject.name != hint.name);
         if found.is_empty() { Err(no_schema(item)) } else { Ok(found) }
+    }
+
+    /// The versions with an id in the first context in which the subject has that id, or else in the subject's context.
+    fn uses_of_id(&self, id: i32, subject: &Subject) -> Vec<&'a Version> {
+        let mut namesakes = self.registry.namesakes(subject).into_iter();
+        let own = namesakes.find_map(|namesake| {
+            let uses = self.registry.with_id(&namesake.context, id);
+            uses.iter().any(|version| version.subject == namesake).then_some(uses)
+        });
+        own.unwrap_or_else(|| self.registry.with_id(&subject.context, id))
     }
 
     /// The first of these versions that the caller may read.
@@ -73,7 +95,10 @@ impl<'a> Draft<'a> {
 
     /// The version of the path.
     pub(super) fn named_version(&self, with_deleted: bool) -> Result<&'a Version> {
-        let subject = &self.route.subject;
+        self.version_in(&self.route.subject, with_deleted)
+    }
+
+    fn version_in(&self, subject: &Subject, with_deleted: bool) -> Result<&'a Version> {
         let wanted = self.route.version()?;
         let latest = self.registry.versions_of(subject, with_deleted).next_back();
         let latest = latest.ok_or_else(|| self.no_subject())?;
@@ -99,7 +124,9 @@ impl<'a> Draft<'a> {
         let format = self.route.parameter("format").unwrap_or_default().to_ascii_lowercase();
         match (version.schema.kind, format.as_str()) {
             (SchemaType::Protobuf, "serialized") => {
-                json["schema"] = definition_of(self.registry, version)?.serialized().into();
+                let descriptor = definition_of(self.registry, version)?.serialized();
+                let why = "Invalid schema: no descriptor can be built from it; leave out format=serialized to get its text.";
+                json["schema"] = descriptor.ok_or_else(|| Code::InvalidSchema.because(why))?.into();
             }
             (SchemaType::Avro, "resolved") if version.schema.references.is_empty() => {}
             (SchemaType::Avro, "resolved") | (SchemaType::Protobuf, "ignore_extensions") => {

@@ -1,26 +1,41 @@
 //! Registration, import, and the look-up of a schema by its text.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
 use super::Draft;
 use super::candidate::Candidate;
+use crate::annotation::{has_version, with_version};
+use crate::limits::MAX_SEARCHED_CONTEXTS;
 use crate::record::Record;
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::missing_reference;
-use crate::schema::Version;
+use crate::schema::{Origin, Version};
 use crate::settings::Mode;
 
-impl<'a> Draft<'a> {
+impl Draft<'_> {
     pub(super) fn look_up(&mut self) -> Result<Value> {
-        let versions = self.versions(self.route.flag("deleted")?)?;
-        let candidate = self.candidate()?;
-        let missing = || {
-            Code::NoSchema
-                .because(format!("Schema not found in {}; register it first.", self.scope()))
-        };
-        self.show(self.find_same(&candidate, versions).ok_or_else(missing)?)
+        let with_deleted = self.route.flag("deleted")?;
+        let subjects = self.registry.namesakes(&self.route.subject);
+        for subject in subjects.iter().take(MAX_SEARCHED_CONTEXTS) {
+            let versions = Vec::from_iter(self.registry.versions_of(subject, with_deleted));
+            if versions.is_empty() {
+                continue;
+            }
+            let candidate = match self.candidate(subject) {
+                Ok(candidate) => candidate,
+                Err(why) if *subject == self.route.subject => return Err(why),
+                // The references may not exist in this other context.
+                Err(_) => continue,
+            };
+            if let Some(known) = self.find_same(&candidate, &versions) {
+                return self.show(known);
+            }
+        }
+        self.versions(with_deleted)?;
+        Err(Code::NoSchema
+            .because(format!("Schema not found in {}; register it first.", self.scope())))
     }
 
     /// Answers with the version that has the schema, and adds one if there is none.
@@ -31,12 +46,15 @@ impl<'a> Draft<'a> {
             return Err(Code::InvalidSubject
                 .because("The subject is only a context; write :.CONTEXT:NAME."));
         }
-        let candidate = self.candidate()?;
-        let as_asked = self.registry.versions_of(subject, false).filter(|version| {
+        let candidate = self.candidate(subject)?;
+        let versions = Vec::from_iter(self.registry.versions_of(subject, false));
+        let latest = versions.last().filter(|_| candidate.must_be_latest && candidate.id.is_none());
+        let number = candidate.number.or_else(|| latest.map(|version| version.number));
+        let as_asked = Vec::from_iter(versions.into_iter().filter(|version| {
             candidate.id.is_none_or(|id| id == version.id)
-                && candidate.number.is_none_or(|number| number == version.number)
-        });
-        if let Some(known) = self.find_same(&candidate, as_asked) {
+                && number.is_none_or(|number| number == version.number)
+        }));
+        if let Some(known) = self.find_same(&candidate, &as_asked) {
             return self.show(known);
         }
         self.check_writable()?;
@@ -54,12 +72,9 @@ impl<'a> Draft<'a> {
             }
             (_, None) => ("registered", self.evolved(candidate)?),
         };
-        if self
-            .registry
-            .with_guid(version.guid)
-            .next()
-            .is_some_and(|known| known.schema != version.schema)
-        {
+        let mut holders =
+            self.registry.with_guid(version.guid).filter(|old| old.guid == version.guid);
+        if holders.next().is_some_and(|known| !known.schema.is_same(&version.schema)) {
             return Err(self.not_permitted(
                 "cannot have this schema, since another one has its GUID; add a description to it",
             ));
@@ -95,25 +110,21 @@ impl<'a> Draft<'a> {
             )));
         }
         self.require_compatible(&candidate)?;
+        let metadata = candidate.schema.metadata.as_deref();
+        if candidate.must_be_latest || candidate.number.is_some() || has_version(metadata) {
+            candidate.schema.metadata = Some(with_version(metadata, number));
+        }
         if let Some(twin) = self.twin(&candidate) {
-            return Ok(self.copy_of(twin, number));
+            // With a text or a GUID of 0.4.0, the version needs that release's rules to be found again.
+            let is_equal = twin.guid == candidate.schema.guid();
+            let origin = if is_equal { Origin::Registered } else { twin.origin };
+            return Ok(Version { origin, ..self.copy_of(twin, number) });
         }
         let id = self.registry.next_id(&subject.context);
         let id = id.ok_or_else(|| {
             self.not_permitted("is in a context that has used its highest id; use another context")
         })?;
         Ok(self.version_of(candidate, id, number))
-    }
-
-    /// A version in the subject's context whose id stands for this schema, and for no other.
-    fn twin(&self, candidate: &Candidate) -> Option<&'a Version> {
-        let context = &self.route.subject.context;
-        let is_same = |version: &&Version| *version.schema == candidate.schema;
-        let twin = self
-            .registry
-            .with_guid(candidate.schema.guid())
-            .find(|version| version.subject.context == *context)?;
-        self.registry.with_id(context, twin.id).iter().all(is_same).then_some(twin)
     }
 
     /// The version with the caller's id. Compatibility is not checked, but nothing is overwritten.
@@ -138,7 +149,7 @@ impl<'a> Draft<'a> {
                 "cannot get the id {id}, which another schema has; import into another context"
             ))
         };
-        Ok(self.copy_of(self.find_same(&candidate, holders).ok_or_else(taken)?, number))
+        Ok(self.copy_of(self.find_same(&candidate, &holders).ok_or_else(taken)?, number))
     }
 
     fn next_number(&self) -> Result<i32> {
@@ -159,6 +170,7 @@ impl<'a> Draft<'a> {
 
     fn version_of(&self, candidate: Candidate, id: i32, number: i32) -> Version {
         Version {
+            origin: if candidate.id.is_some() { Origin::Adopted } else { Origin::Registered },
             subject: self.route.subject.clone(),
             number,
             id,
@@ -166,7 +178,7 @@ impl<'a> Draft<'a> {
             schema: Arc::new(candidate.schema),
             is_deleted: false,
             owner: self.access.owner(),
-            normal_digest: candidate.normal_digest.into(),
+            identity: OnceLock::from(Some(candidate.identity)),
         }
     }
 

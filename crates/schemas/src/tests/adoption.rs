@@ -94,3 +94,35 @@ fn a_survey_names_a_level_without_a_version_and_a_rule_that_needs_keys() {
         survey.problems
     );
 }
+
+#[test]
+fn a_survey_names_inherited_settings_and_changes_that_are_refused_here() {
+    let decimal =
+        |scale| json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale});
+    let loose = json!({"type": "record", "name": "L", "fields": [{"name": "a", "type": "string", "default": null}]});
+    let versions = [
+        ("fine", 1, json!("int")),
+        ("fine", 2, json!("long")),
+        ("inherits", 1, json!("string")),
+        ("loose", 1, loose),
+        ("scale", 1, decimal(2)),
+        ("scale", 2, decimal(3)),
+    ];
+    let mut survey = Survey::default();
+    let mut read = |key: Value, value: Value| {
+        survey.read(0, Some(key.to_string().as_bytes()), Some(value.to_string().as_bytes()));
+    };
+    read(json!({"keytype": "CONFIG"}), json!({"compatibilityLevel": "BACKWARD_TRANSITIVE"}));
+    read(json!({"keytype": "CONFIG", "subject": "inherits"}), json!({"normalize": true}));
+    for (id, (subject, version, schema)) in (1..).zip(versions) {
+        let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version});
+        read(key, json!({"id": id, "schema": schema.to_string()}));
+    }
+    survey.finish();
+    let wanted = json!([
+        "~'inherits' inherits the compatibility \"BACKWARD_TRANSITIVE\" here",
+        "~Version 1 of 'loose' is served, but its next version",
+        "~Version 2 of 'scale' is served, but a change like that from version 1 is refused",
+    ]);
+    assert!(has(&json!(survey.problems), &wanted), "{:?}", survey.problems);
+}

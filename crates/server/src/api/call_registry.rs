@@ -78,8 +78,8 @@ async fn answer(
     peeks: bool,
 ) -> Result<String, Failure> {
     let route = Route::parse(&request.method, &request.path)?;
-    if route.lists_nothing() {
-        return Ok("[]".to_owned());
+    if let Some(answer) = route.fixed_answer(&context.node.cluster_id) {
+        return Ok(answer);
     }
     let need = route.need();
     authorize(context, need).await?;

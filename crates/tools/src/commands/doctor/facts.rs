@@ -71,7 +71,7 @@ pub struct Facts {
     pub topics: BTreeMap<String, Settings>,
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
-    /// The schema registry's answer to `/v1/status`; null if there is none.
+    /// The schema registry's answer to `/v1/status`, with that to `/v1/conflicts` as `conflicts`; null if there is none.
     pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,
     /// The topics that are mirrors.

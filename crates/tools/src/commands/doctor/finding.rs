@@ -48,6 +48,7 @@ pub enum Check {
     OpenErasure,
     Mirror,
     SchemaRegistry,
+    SchemaIds,
     Clock,
     LongTransaction,
     GroupRebalances,

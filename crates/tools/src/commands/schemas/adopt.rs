@@ -11,8 +11,8 @@ use millrace_host::Backoff;
 use millrace_model::ErrorCode;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
-use millrace_schemas::Survey;
 use millrace_schemas::limits::{FIRST_PAUSE, LONGEST_PAUSE, MAX_BATCH_BYTES, SEGMENT_BYTES};
+use millrace_schemas::{GENERAL_DIFFERENCES, Survey};
 use serde_json::{Value, json};
 
 /// The protocol of the group in which the servers of another registry elect their leader.
@@ -21,7 +21,7 @@ const REGISTRY_PROTOCOL: &str = "sr";
 /// The arguments of `adopt`.
 #[derive(Args, Debug)]
 pub struct AdoptArgs {
-    /// Only read the topic, and say what would not work. The other registry may still run
+    /// Only read the topic, and list what will answer differently. The other registry may still run
     #[arg(long)]
     dry_run: bool,
     /// End the brokers' registry, and leave its topic to another one
@@ -71,6 +71,10 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
     if problem_count > problems.len() {
         output.line(format!("There are {} further problems.", problem_count - problems.len()));
     }
+    if args.dry_run {
+        output.line("For all subjects:");
+        GENERAL_DIFFERENCES.iter().for_each(|difference| output.line(format!("  {difference}")));
+    }
     if adopts {
         if let Some(offset) = loss {
             Box::pin(note_loss(&cluster, offset)).await?;
@@ -89,6 +93,7 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         "versions": versions,
         "problems": problems,
         "problem_count": problem_count,
+        "general_differences": GENERAL_DIFFERENCES,
     });
     output.print(format!("{verb} {subjects} subject(s) with {versions} version(s)."), &document);
     Ok(())

@@ -1,7 +1,9 @@
-//! The schema registry: whether it answers, has room, and may have lost ids.
+//! The schema registry: whether it answers, has room, may have lost ids, or has ids of 0.4.0 that can harm.
 
+use millrace_command_support::explanation::quoted;
 use millrace_model::Timestamp;
 use millrace_schemas::Code;
+use serde_json::Value;
 
 use crate::commands::doctor::facts::{Facts, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
@@ -65,5 +67,39 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
                 ),
         );
     }
+    let conflicts = status["conflicts"].as_array().into_iter().flatten();
+    findings.extend(conflicts.map(|conflict| conflict_finding(conflict, commands)));
     findings
+}
+
+/// The finding about a version that keeps the id which Millrace 0.4.0 gave it.
+fn conflict_finding(conflict: &Value, commands: &Commands) -> Finding {
+    let subject = conflict["subject"].as_str().unwrap_or_default();
+    let version = &conflict["version"];
+    let id = &conflict["id"];
+    if let Some(message) = conflict["ambiguousMessage"].as_str() {
+        let problem = format!(
+            "clients number the messages inside {message} differently in version {version} of the subject {subject} (id {id})"
+        );
+        let deletion = format!("{} --schema-version {version}", quoted(subject));
+        return Check::SchemaIds
+            .warning(problem)
+            .effect("a record of such a nested message can be read as another message; records of top-level messages are not affected")
+            .step(
+                "if producers write these nested messages, delete the version softly, register the schema again, and restart the producers. The old id keeps working. In a subject of keys, the new id moves keys to other partitions",
+                [commands.line("schemas delete", &deletion)],
+            );
+    }
+    let other = conflict["sameAs"]["subject"].as_str().unwrap_or_default();
+    let problem = format!(
+        "one key schema has the id {id} in the subject {subject}, and the id {} in {other}",
+        conflict["sameAs"]["id"]
+    );
+    Check::SchemaIds
+        .warning(problem)
+        .effect("equal keys go to different partitions of these topics, so a join of the topics misses records")
+        .step(
+            "if an application joins these topics, let it repartition both by the decoded key. Otherwise nothing is wrong, and --ignore schema-ids hides this warning",
+            [],
+        )
 }

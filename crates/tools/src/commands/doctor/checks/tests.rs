@@ -397,6 +397,17 @@ fn a_schema_registry_is_named_if_it_is_silent_full_or_has_lost_ids() {
         ("Critical schema-registry", "does not answer", r#"{"error_code": 50004}"#),
         ("Warning schema-registry", "900 of", r#"{"bytes": 900, "maxBytes": 1000}"#),
         ("Warning schema-registry", "lost", r#"{"uncleanElection": {"timeMs": 0}}"#),
+        ("", "", r#"{"conflicts": {"error_code": 404}}"#),
+        (
+            "Warning schema-ids",
+            "inside shop.Event differently in version 2 of the subject a-value",
+            r#"{"conflicts": [{"subject": "a-value", "version": 2, "id": 7, "ambiguousMessage": "shop.Event"}]}"#,
+        ),
+        (
+            "Warning schema-ids",
+            "the id 2 in the subject b-key, and the id 1 in a-key",
+            r#"{"conflicts": [{"subject": "b-key", "id": 2, "sameAs": {"subject": "a-key", "id": 1}}]}"#,
+        ),
     ] {
         check(found, words, |facts| facts.registry = status.parse().unwrap());
     }

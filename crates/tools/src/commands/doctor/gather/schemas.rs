@@ -22,10 +22,27 @@ pub async fn gather(survey: &Survey, facts: &Facts) -> Value {
         Ok(answer) if answer.status == 403 => {
             ClientError::Broker { code: ErrorCode::ClusterAuthorizationFailed, message: None }
         }
-        Ok(answer) => return serde_json::from_slice(&answer.body).unwrap_or_default(),
+        Ok(answer) => {
+            let mut status: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+            if answer.status == 200 && status.is_object() {
+                status["conflicts"] = conflicts(survey).await;
+            }
+            return status;
+        }
         Err(ClientError::NeedsMillrace { .. }) => return Value::Null,
         Err(error) => error,
     };
     survey.failed(SUBJECT, &error);
     Value::Null
+}
+
+/// The versions of Millrace 0.4.0 whose ids can harm. That release answers with an error, which is no list.
+async fn conflicts(survey: &Survey) -> Value {
+    match survey.cluster.call_registry("GET", "/v1/conflicts", b"").await {
+        Ok(answer) => serde_json::from_slice(&answer.body).unwrap_or_default(),
+        Err(error) => {
+            survey.failed(SUBJECT, &error);
+            Value::Null
+        }
+    }
 }
