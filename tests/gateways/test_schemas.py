@@ -168,7 +168,7 @@ def test_a_look_at_the_topic_of_the_registry_does_not_create_it(alone: Node) -> 
 def test_commands_name_what_they_cannot_do_for_a_schema(nodes: list[Node]) -> None:
     node = nodes[0]
     for words in ("check ahead - --type json", "register ahead - --type json", "get ahead"):
-        assert re.search("Warning: .*at #/items: .*cannot check", node.notes(f"schemas {words}", '{"items": {"pattern": "(?=a)"}}'))
+        assert re.search("Warning: .*at #/items: .*cannot check", node.notes(f"schemas {words}", r'{"items": {"pattern": "(a)\\1"}}'))
     assert "warning" not in node.port.ok("GET", "/subjects/ahead/versions/1")
     node.tool("topics create secret")
     node.port.ok("POST", "/subjects/secret-value/versions", TEXT | {"ruleSet": {"domainRules": [{"name": "pii", "type": "ENCRYPT"}]}})

@@ -11,13 +11,13 @@ from registry import Registry, cases, prefix
 DRAFTS = {4: jsonschema.Draft4Validator, 6: jsonschema.Draft6Validator, 7: jsonschema.Draft7Validator,
           2019: jsonschema.Draft201909Validator, 2020: jsonschema.Draft202012Validator}
 NAMES = ["a", "b", "ab", "ä/"]
+CLOSED = {"unevaluatedItems": False, "unevaluatedProperties": False}
 NUMBERS = [-1, 0, 1, 1.0, 1.5, 2, 6, 2**40 + 1]
 PATTERNS = ["^a", "b$", "^.$", r"^[a-c]{2}|\d"]
 # jsonschema joins the patterns of properties into one, in which a flag may not stand alone.
-PATTERNS += ["(?i:^[AÄ])"]
+PATTERNS += ["(?i:^[AÄ])", "^(?!ab)(?=.*b)", "(?<![ax])[b1]"]
+NESTING = ("not", "items", "additionalProperties", "if", "then", "else", "contains", "propertyNames", "unevaluatedItems", "unevaluatedProperties")
 TYPES = ["null", "boolean", "integer", "number", "string", "array", "object"]
-# The check of compatibility does not compare these, or not by their meaning.
-UNCOMPARED = ("if", "contains", "propertyNames", "oneOf")
 
 
 def any_value(dice: Random, depth: int = 2) -> Any:
@@ -61,16 +61,16 @@ def any_schema(dice: Random, draft: int, depth: int, without: tuple[str, ...] = 
     return {key: value for make in dice.sample(makers, dice.randint(1, 3)) for key, value in make().items() if key not in without}
 
 
-def any_document(dice: Random, draft: int, without: tuple[str, ...] = ()) -> dict[str, Any]:
+def any_document(dice: Random, draft: int) -> dict[str, Any]:
     head = {"$schema": DRAFTS[draft].META_SCHEMA["$schema"], "definitions": {"shared": any_schema(dice, draft, 0)}}
-    return head | any_schema(dice, draft, 2, without)
+    return head | any_schema(dice, draft, 2)
 
 
 @pytest.mark.parametrize("draft, closed", [*((draft, False) for draft in DRAFTS), (2020, True)])
 def test_validation_agrees_with_jsonschema(registry: Registry, dice: Random, draft: int, closed: bool) -> None:
     verdicts = []
     for _ in cases(15):
-        schema = any_document(dice, draft) | ({"unevaluatedItems": False, "unevaluatedProperties": False} if closed else {})
+        schema = any_document(dice, draft) | (CLOSED if closed else {})
         schema_id = registry.register("JSON", schema)
         # To the proxy, null is a record without a value.
         values = [value for _ in range(40) if (value := any_value(dice)) is not None]
@@ -83,28 +83,29 @@ def test_validation_agrees_with_jsonschema(registry: Registry, dice: Random, dra
     assert 0.05 < sum(verdicts) / len(verdicts) < 0.95
 
 
-def evolved(dice: Random, schema: dict[str, Any]) -> dict[str, Any]:
+def evolved(dice: Random, draft: int, schema: dict[str, Any]) -> dict[str, Any]:
     changed = {key: value for key, value in schema.items() if key in ("$schema", "definitions") or dice.random() < 0.8}
     for key, value in changed.items():
-        if key in ("not", "items", "additionalProperties") and isinstance(value, dict):
-            changed[key] = evolved(dice, value)
-        elif key in ("properties", "patternProperties", "definitions"):
-            changed[key] = {name: evolved(dice, part) if isinstance(part, dict) else part for name, part in value.items()}
-        elif key in ("anyOf", "allOf"):
-            changed[key] = [evolved(dice, part) if isinstance(part, dict) else part for part in reversed(value)]
-    return changed | (any_schema(dice, 7, 1, (*UNCOMPARED, "$ref")) if dice.random() < 0.2 else {})
+        if key in NESTING and isinstance(value, dict):
+            changed[key] = evolved(dice, draft, value)
+        elif key in ("properties", "patternProperties", "dependentSchemas", "definitions"):
+            changed[key] = {name: evolved(dice, draft, part) if isinstance(part, dict) else part for name, part in value.items()}
+        elif key in ("anyOf", "allOf", "oneOf"):
+            changed[key] = [evolved(dice, draft, part) if isinstance(part, dict) else part for part in reversed(value)]
+    return changed | (any_schema(dice, draft, 1, ("$ref",)) if dice.random() < 0.2 else {})
 
 
-def test_old_values_stay_valid_where_schemas_are_called_compatible(registry: Registry, dice: Random) -> None:
+@pytest.mark.parametrize("draft, closed", [(7, False), (2020, False), (2020, True)])
+def test_old_values_stay_valid_where_schemas_are_called_compatible(registry: Registry, dice: Random, draft: int, closed: bool) -> None:
     verdicts = []
     values = [any_value(dice) for _ in range(100)]
     for _ in cases(30):
-        writer = any_document(dice, 7, UNCOMPARED)
-        readers = [writer | {"title": "the same"}, *(evolved(dice, writer) for _ in range(5))]
-        old = list(filter(DRAFTS[7](writer).is_valid, values))
+        writer = any_document(dice, draft) | (CLOSED if closed else {})
+        readers = [writer | {"title": "the same"}, *(evolved(dice, draft, writer) for _ in range(5))]
+        old = list(filter(DRAFTS[draft](writer).is_valid, values))
         found = registry.can_read("JSON", readers, writer)
         assert found[0], writer
         for reader, is_compatible in zip(readers[1:], found[1:]):
             verdicts.append(is_compatible)
-            assert not is_compatible or all(map(DRAFTS[7](reader).is_valid, old)), json.dumps([reader, writer])
+            assert not is_compatible or all(map(DRAFTS[draft](reader).is_valid, old)), json.dumps([reader, writer])
     assert 0.1 < sum(verdicts) / len(verdicts) < 0.9

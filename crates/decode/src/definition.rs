@@ -125,7 +125,8 @@ impl Definition {
             }
             SchemaType::Json => {
                 let schema = json_schema::parse(text, references, checks)?;
-                (styles.map(|style| schema.json().print(style)), None, Types::Json(schema))
+                let texts = styles.map(|style| json_schema::print(schema.json(), style));
+                (texts, None, Types::Json(schema))
             }
         };
         Ok(Definition { types, text, normal_form, given, source_bytes })

@@ -49,10 +49,6 @@ impl<'a> Document<'a> {
         Ok(Document { tokens: scan::scan(text, true)?, text: text.to_owned().into() })
     }
 
-    pub fn of_schema(text: &str) -> Result<Document<'static>, SchemaError> {
-        Document::parse(text.to_owned().into())
-    }
-
     pub fn of_record(bytes: &'a [u8]) -> Result<Document<'a>, Misfit> {
         let text = str::from_utf8(bytes).map_err(|_| Misfit::at("", "the text is not UTF-8"))?;
         Document::parse(text.into()).map_err(|why| Misfit(why.to_string()))

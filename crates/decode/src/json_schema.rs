@@ -8,9 +8,13 @@ mod compatible;
 mod node;
 mod parse;
 mod pattern;
+#[cfg(test)]
+mod tests;
+mod text;
 mod validate;
 
 pub use self::compatible::cannot_read;
 pub use self::node::Schema;
 pub use self::parse::parse;
+pub use self::text::print;
 pub use self::validate::validate;

@@ -86,6 +86,9 @@ pub(crate) const MAX_AUTOMATA_BYTES: usize = 12 << 20;
 /// What a class such as `\p{L}` counts in that limit, before it is compiled.
 pub(crate) const UNICODE_CLASS_BYTES: usize = 16 << 10;
 
+/// What a look-ahead or look-behind counts in that limit, besides its automaton.
+pub(crate) const LOOK_AROUND_BYTES: usize = 8 << 10;
+
 /// The notes that the check of one record keeps for `unevaluatedItems` and `unevaluatedProperties`.
 pub(crate) const MAX_EVALUATED: usize = 1 << 20;
 

@@ -1,79 +1,54 @@
-//! Whether a reader's JSON Schema accepts all that a writer's accepts, judged keyword by keyword.
+//! Whether a reader's JSON Schema accepts every value that a writer's accepts.
 //!
-//! A subschema is a list of demands. Each demand of the reader must follow from one of the writer.
-//! As in other registries, a property with a default may become required, `oneOf` counts as `anyOf`,
-//! and `if`, `contains`, `propertyNames` and `format` are not compared.
+//! The check looks for a proof, and refuses the change if it finds none. It collects what is known
+//! about a writer's value in a [`Given`], and each keyword of the reader must follow from that.
+//! If a keyword does not follow at once, the check tries each case of the writer's `anyOf`, `oneOf`
+//! or `if`. A case that no value can meet needs no proof.
+//!
+//! Two exceptions are the same as in Confluent's registry: a property with a default may become
+//! required, and the policy LENIENT lets properties come and go and compares `oneOf` as `anyOf`.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod changes;
+mod given;
+mod keywords;
+mod members;
+mod unchanged;
+mod unevaluated;
 
-use super::node::{
-    ALL_TYPES, ANYTHING, ARRAY, Count, NUMBER, Node, NodeId, OBJECT, STRING, Schema, Types,
-    type_name,
-};
+use std::collections::BTreeMap;
+
+use self::changes::{CHOICE, CONDITION, Failure, OVERLAP, TYPE, Verdict, passes, unless};
+use self::given::{Condition, Given, Group, Subschema};
+use self::members::Member;
+use self::unchanged::Unchanged;
+use super::node::{ANYTHING, NOTHING, NodeId, OBJECT, Schema, Types, type_name};
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::steps::{Exhausted, Findings, Steps};
 
 /// What a pair of subschemas costs: its verdict stays in memory until the check ends.
 const PAIR_STEPS: usize = 32;
 
-/// The name of a kind of change, and its sentence with `{}` for a name.
-type Change = (&'static str, &'static str);
-
-const TYPE: Change = ("TYPE_NARROWED", "the reader refuses the type {}; keep that type");
-const VALUE: Change = ("ENUM_ARRAY_NARROWED", "the reader lacks {}; keep all values");
-const KEYWORD: Change =
-    ("CONSTRAINT_NARROWED", "the reader's {} is new or stricter; keep the writer's");
-const CHOICE: Change =
-    ("SUM_TYPE_NARROWED", "no alternative reads the writer's {}; keep its alternative");
-const REQUIRED: Change = (
-    "REQUIRED_ATTRIBUTE_ADDED",
-    "the writer may leave out {}; keep it optional, or give it a default",
-);
-const ADDED: Change = (
-    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-    "the writer allows any value for {}; use \"additionalProperties\": false from the first \
-     version on, or set the compatibilityPolicy LENIENT",
-);
-const REMOVED: Change = (
-    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
-    "the reader refuses the property {}; keep it, or allow additional properties",
-);
-const CLOSED: Change = (
-    "ADDITIONAL_PROPERTIES_NARROWED",
-    "the reader refuses additional properties of the writer; keep them allowed",
-);
-
-#[derive(Clone, Copy)]
-enum Failure<'a> {
-    /// With the reader's subschema.
-    Changed(NodeId, &'static Change, &'a str),
-    Exhausted,
+/// Which exceptions apply.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Policy {
+    /// No exception. Under `not` and `if`, an exception would have the opposite effect.
+    Exact,
+    Strict,
+    Lenient,
 }
 
-type Verdict<'a, T = ()> = Result<T, Failure<'a>>;
-
-#[derive(Clone, Copy)]
-enum Demand<'a> {
-    /// The keywords of a subschema that combine no others.
-    Own(NodeId),
-    Choice(NodeId, &'a [NodeId]),
-}
-
-/// Whether the sides are swapped, the reader's and the writer's subschema, and the types in question.
-type Pair = (bool, NodeId, NodeId, Types);
+/// The reader's subschema, and the subschemas that the writer's value fits.
+type Pair<'a> = (Policy, Subschema<'a>, Vec<Subschema<'a>>);
 
 struct Check<'a> {
-    reader: &'a Schema,
-    writer: &'a Schema,
-    /// Within `not`, the writer must accept what the reader does.
-    is_swapped: bool,
-    is_lenient: bool,
+    policy: Policy,
     steps: &'a mut Steps,
     depth: usize,
+    unchanged: Unchanged<'a>,
     /// A pair that is being compared counts as compatible, which ends recursion.
-    verdicts: BTreeMap<Pair, Verdict<'a>>,
+    verdicts: BTreeMap<Pair<'a>, Verdict<'a>>,
     /// The pairs that count as compatible. If one fails, those after it may have relied on it.
-    assumed: Vec<Pair>,
+    assumed: Vec<Pair<'a>>,
 }
 
 pub fn cannot_read(
@@ -83,306 +58,260 @@ pub fn cannot_read(
     steps: &mut Steps,
 ) -> Result<Findings, Exhausted> {
     let mut check = Check {
-        reader,
-        writer,
-        is_swapped: false,
-        is_lenient,
+        policy: if is_lenient { Policy::Lenient } else { Policy::Strict },
         steps,
         depth: 0,
+        unchanged: Unchanged::default(),
         verdicts: BTreeMap::new(),
         assumed: Vec::new(),
     };
+    let read = Subschema { schema: reader, is_reader: true, id: reader.root };
+    let written = Subschema { schema: writer, is_reader: false, id: writer.root };
+    let verdict = check.reads(read, vec![written]);
     let mut findings = Findings::default();
-    match check.reads(reader.root, writer.root, ALL_TYPES) {
+    match verdict.and_then(|()| check.dynamic_targets(read, written)) {
         Ok(()) => {}
         Err(Failure::Exhausted) => return Err(Exhausted),
-        Err(Failure::Changed(id, (code, what), name)) => {
-            findings.add(code, &[&reader.path(id)], format_args!("{}", what.replace("{}", name)));
+        Err(Failure::Changed(part, (code, what), name)) => {
+            let path = part.schema.path(part.id);
+            findings.add(code, &[&path], format_args!("{}", what.replace("{}", name)));
         }
     }
     Ok(findings)
 }
 
-impl From<Exhausted> for Failure<'_> {
-    fn from(_: Exhausted) -> Self {
-        Failure::Exhausted
-    }
-}
-
 impl<'a> Check<'a> {
-    /// Whether `read` accepts each value of `written` that has one of `types`.
-    fn reads(&mut self, read: NodeId, written: NodeId, types: Types) -> Verdict<'a> {
-        let pair = (self.is_swapped, read, written, types);
-        self.steps.take(1)?;
-        if read == ANYTHING {
+    /// Whether `read` accepts each value that fits all of `written`.
+    fn reads(&mut self, read: Subschema<'a>, mut written: Vec<Subschema<'a>>) -> Verdict<'a> {
+        self.steps.take(1 + written.len())?;
+        if read.id == ANYTHING {
             return Ok(());
         }
+        written.retain(|part| part.id != ANYTHING);
+        written.sort_unstable();
+        written.dedup();
+        let pair = (self.policy, read, written);
         if let Some(verdict) = self.verdicts.get(&pair) {
             return *verdict;
         }
         self.steps.take(PAIR_STEPS)?;
         let earlier = self.assumed.len();
-        self.assumed.push(pair);
-        self.verdicts.insert(pair, Ok(()));
-        for demand in self.demands(self.reader, read)? {
-            if let Err(failure) = self.follows(demand, written, types) {
-                for doubtful in self.assumed.split_off(earlier) {
-                    self.verdicts.remove(&doubtful);
-                }
-                self.verdicts.insert(pair, Err(failure));
-                return Err(failure);
+        self.assumed.push(pair.clone());
+        self.verdicts.insert(pair.clone(), Ok(()));
+        let given = Given::of(&pair.2, self.steps)?;
+        let verdict = self.accepts_if_possible(read, &given);
+        if verdict.is_err() {
+            for doubtful in self.assumed.split_off(earlier) {
+                self.verdicts.remove(&doubtful);
             }
+            self.verdicts.insert(pair, verdict);
         }
-        Ok(())
-    }
-
-    fn demands(&mut self, schema: &'a Schema, id: NodeId) -> Verdict<'a, Vec<Demand<'a>>> {
-        let mut demands = Vec::new();
-        let mut seen = BTreeSet::new();
-        let mut waiting = vec![id];
-        while let Some(id) = waiting.pop() {
-            self.steps.take(4)?;
-            if seen.insert(id) {
-                let node = &schema.nodes[id];
-                let choices =
-                    [&node.any_of, &node.one_of].into_iter().filter(|ids| !ids.is_empty());
-                demands.push(Demand::Own(id));
-                demands.extend(choices.map(|ids| Demand::Choice(id, ids)));
-                waiting.extend(&node.all_of);
-            }
-        }
-        Ok(demands)
-    }
-
-    fn follows(&mut self, demand: Demand<'a>, written: NodeId, types: Types) -> Verdict<'a> {
-        if self.depth == MAX_COMPARISON_DEPTH {
-            return Err(Failure::Exhausted);
-        }
-        self.depth += 1;
-        let verdict = self.follows_from_any(demand, written, types);
-        self.depth -= 1;
         verdict
     }
 
-    fn follows_from_any(
-        &mut self,
-        demand: Demand<'a>,
-        written: NodeId,
-        mut types: Types,
-    ) -> Verdict<'a> {
-        let given = self.demands(self.writer, written)?;
-        for Demand::Own(id) | Demand::Choice(id, _) in &given {
-            types &= !(self.writer.nodes[*id].refused_types | self.writer.nodes[*id].absent_types);
+    /// A `$dynamicRef` may lead to any dynamic anchor, so the anchors are compared in their order.
+    fn dynamic_targets(&mut self, read: Subschema<'a>, written: Subschema<'a>) -> Verdict<'a> {
+        for (position, target) in read.schema.dynamic_targets.iter().enumerate() {
+            let earlier = written.schema.dynamic_targets.get(position);
+            self.reads(read.at(*target), Vec::from_iter(earlier.map(|id| written.at(*id))))?;
         }
-        if types == 0 {
+        Ok(())
+    }
+
+    /// Whether `read` accepts each value that meets `given`.
+    fn accepts(&mut self, read: Subschema<'a>, given: &Given<'a>) -> Verdict<'a> {
+        if self.any_unchanged(read, &given.facts)? {
             return Ok(());
         }
-        // The last demands are the targets of `$ref` and the choices, whose failures say most.
-        let mut first = Ok(());
-        for given in given.into_iter().rev() {
-            let verdict = match (demand, given) {
-                (_, Demand::Choice(_, choices)) => {
-                    choices.iter().try_for_each(|choice| self.follows(demand, *choice, types))
-                }
-                (Demand::Own(read), Demand::Own(id)) => self.own(read, id, types),
-                (Demand::Choice(read, choices), Demand::Own(id)) if id == written => {
-                    self.chooses(read, choices, written, types)
-                }
-                (Demand::Choice(..), Demand::Own(_)) => continue,
-            };
-            if passes(verdict)? {
-                return Ok(());
+        for part in read.with_all_of(self.steps)? {
+            if part == read || !self.any_unchanged(part, &given.facts)? {
+                self.follows(part, None, given)?;
+                part.groups().try_for_each(|group| self.follows(part, Some(group), given))?;
             }
-            first = first.and(verdict);
         }
-        first
+        Ok(())
+    }
+
+    fn accepts_if_possible(&mut self, read: Subschema<'a>, given: &Given<'a>) -> Verdict<'a> {
+        let verdict = self.accepts(read, given);
+        if passes(verdict)? || self.is_contradictory(given)? { Ok(()) } else { verdict }
+    }
+
+    /// Whether `part` refuses each value that meets `given`.
+    fn excludes(&mut self, part: Subschema<'a>, given: &Given<'a>) -> Verdict<'a, bool> {
+        let both = given.assuming(Condition::Fits(part), self.steps)?;
+        Ok(self.is_contradictory(&both)? || passes(self.accepts(part.at(NOTHING), &both))?)
+    }
+
+    /// Whether a group of keywords of `read` follows from `given`. `None` stands for the keywords outside of groups.
+    fn follows(
+        &mut self,
+        read: Subschema<'a>,
+        group: Option<Group>,
+        given: &Given<'a>,
+    ) -> Verdict<'a> {
+        if given.types == 0 || self.accepts_listed_values(read, given)? {
+            return Ok(());
+        }
+        if let Some(group) = group
+            && self.has_unchanged_group(read, group, given)?
+        {
+            return Ok(());
+        }
+        self.nested(|check| {
+            // The reader's alternatives mostly correspond to the writer's, so the cases come first.
+            let is_choice = matches!(group, Some(Group::AnyOf | Group::OneOf));
+            let mut attempts = Vec::from_iter(given.splits.iter().copied().map(Some));
+            attempts.insert(if is_choice { attempts.len() } else { 0 }, None);
+            let mut failures = Vec::new();
+            for split in attempts {
+                let verdict = match (split, group) {
+                    (Some(split), _) => check.follows_in_each_case(read, group, given, split),
+                    (None, None) => check.keywords(read, given),
+                    (None, Some(Group::If)) => check.conditional(read, given),
+                    (None, Some(group)) => check.chooses(read, group, given),
+                };
+                if passes(verdict)? {
+                    return Ok(());
+                }
+                // The failure of one of the writer's alternatives says most.
+                let is_telling = split.is_some_and(|(_, split)| split != Group::If);
+                failures.insert(if is_telling { 0 } else { failures.len() }, verdict);
+            }
+            failures[0]
+        })
+    }
+
+    fn follows_in_each_case(
+        &mut self,
+        read: Subschema<'a>,
+        group: Option<Group>,
+        given: &Given<'a>,
+        (part, split): (Subschema<'a>, Group),
+    ) -> Verdict<'a> {
+        let cases = if split == Group::If { 2 } else { part.group(split).len() };
+        for position in 0..cases {
+            let case = given.case(part, split, position, self.steps)?;
+            let verdict = self.follows(read, group, &case);
+            if !passes(verdict)? && !self.is_contradictory(&case)? {
+                return verdict;
+            }
+        }
+        Ok(())
+    }
+
+    fn conditional(&mut self, read: Subschema<'a>, given: &Given<'a>) -> Verdict<'a> {
+        let condition = read.at(read.condition.unwrap_or(ANYTHING));
+        let branches = [
+            (Condition::Fits(condition), read.then),
+            (Condition::Fails(condition), read.otherwise),
+        ];
+        for (condition, branch) in branches.into_iter().filter(|(_, id)| *id != ANYTHING) {
+            let case = given.assuming(condition, self.steps)?;
+            let is_kept = passes(self.accepts_if_possible(read.at(branch), &case))?;
+            unless(is_kept, read.at(branch), &CONDITION, "")?;
+        }
+        Ok(())
     }
 
     /// Each type of the writer may have another alternative of the reader.
-    fn chooses(
+    fn chooses(&mut self, read: Subschema<'a>, group: Group, given: &Given<'a>) -> Verdict<'a> {
+        let choices = read.group(group);
+        let kinds = (0..Types::BITS).map(|bit| given.types & (1 << bit));
+        for kind in kinds.filter(|kind| *kind != 0) {
+            let given = given.of_types(kind, self.steps)?;
+            let verdict = self.alternative(read, &choices, &given).and_then(|chosen| {
+                if group == Group::OneOf && self.policy != Policy::Lenient {
+                    for position in (0..choices.len()).filter(|position| *position != chosen) {
+                        let rival = read.at(choices[position]);
+                        unless(self.excludes(rival, &given)?, rival, &OVERLAP, type_name(kind))?;
+                    }
+                }
+                Ok(())
+            });
+            if !passes(verdict)? && !self.is_contradictory(&given)? {
+                return verdict;
+            }
+        }
+        Ok(())
+    }
+
+    /// The position of an alternative that accepts each value that meets `given`.
+    fn alternative(
         &mut self,
-        read: NodeId,
+        read: Subschema<'a>,
         choices: &[NodeId],
-        written: NodeId,
-        types: Types,
-    ) -> Verdict<'a> {
-        'types: for kind in (0..Types::BITS).map(|bit| types & (1 << bit)).filter(|kind| *kind != 0)
-        {
-            let mut near = Vec::new();
-            for choice in choices {
-                match self.reads(*choice, written, kind) {
-                    Ok(()) => continue 'types,
-                    Err(Failure::Exhausted) => return Err(Failure::Exhausted),
-                    Err(Failure::Changed(id, &TYPE, _)) if id == *choice => {}
-                    Err(failure) => near.push(failure),
-                }
-            }
-            let general = Failure::Changed(read, &CHOICE, type_name(kind));
-            return Err(if let [only] = near[..] { only } else { general });
-        }
-        Ok(())
-    }
-
-    fn own(&mut self, read: NodeId, written: NodeId, types: Types) -> Verdict<'a> {
-        let ours = &self.reader.nodes[read];
-        let theirs = &self.writer.nodes[written];
-        let refused = ours.refused_types & types;
-        unless(refused == 0, read, &TYPE, type_name(refused))?;
-        if let Some(values) = &ours.values {
-            unless(theirs.values.is_some(), read, &KEYWORD, "enum or const")?;
-            for value in theirs.values.iter().flatten() {
-                self.steps.scan(value)?;
-                unless(values.contains(value), read, &VALUE, value)?;
+        given: &Given<'a>,
+    ) -> Verdict<'a, usize> {
+        let mut near = Vec::new();
+        for position in (0..choices.len()).map(|step| (given.position + step) % choices.len()) {
+            let choice = read.at(choices[position]);
+            match self.accepts(choice, given) {
+                Ok(()) => return Ok(position),
+                Err(Failure::Exhausted) => return Err(Failure::Exhausted),
+                Err(Failure::Changed(part, &TYPE, _)) if part == choice => {}
+                Err(failure) => near.push(failure),
             }
         }
-        if let Some(keyword) = self.stricter_keyword(ours, theirs, types) {
-            return Err(Failure::Changed(read, &KEYWORD, keyword));
+        let general = Failure::Changed(read, &CHOICE, type_name(given.types));
+        Err(if let [only] = near[..] { only } else { general })
+    }
+
+    /// Whether no value can meet `given`. The cheap tests come first, because each pair of alternatives gets here.
+    fn is_contradictory(&mut self, given: &Given<'a>) -> Verdict<'a, bool> {
+        let types = given.types_within_bounds();
+        if types == 0 {
+            return Ok(true);
         }
-        if let Some(ours) = ours.not {
-            let theirs = theirs.not.ok_or(Failure::Changed(read, &KEYWORD, "\"not\""))?;
-            self.swap();
-            let verdict = self.reads(theirs, ours, types);
-            self.swap();
-            unless(passes(verdict)?, read, &KEYWORD, "\"not\"")?;
+        if let Some(listing) = given.listing() {
+            return self.accepts_listed_values(listing.at(NOTHING), given);
         }
-        if types & ARRAY != 0 {
-            for position in 0..=ours.first_items.len().max(theirs.first_items.len()) {
-                let item =
-                    |node: &Node| *node.first_items.get(position).unwrap_or(&node.other_items);
-                self.reads(item(ours), item(theirs), ALL_TYPES)?;
+        let mut required = Vec::new();
+        for name in given.required().filter(|_| types == OBJECT) {
+            let written = self.applying(given, Member::Named(name), None)?;
+            if self.have_no_common_value(&written)? {
+                return Ok(true);
+            }
+            required.push(written);
+        }
+        for refused in &given.refused {
+            if self.any_unchanged(*refused, &given.facts)? {
+                return Ok(true);
             }
         }
-        if types & OBJECT != 0 {
-            self.properties(read, ours, theirs)?;
-            self.undeclared(read, ours, theirs)?;
-            self.presence(read, ours, theirs)?;
-        }
-        Ok(())
-    }
-
-    fn swap(&mut self) {
-        std::mem::swap(&mut self.reader, &mut self.writer);
-        self.is_swapped = !self.is_swapped;
-    }
-
-    fn stricter_keyword(&self, ours: &Node, theirs: &Node, types: Types) -> Option<&'static str> {
-        let covers = |ours: &Count, theirs: &Count| {
-            ours.0.start <= theirs.0.start && ours.0.end >= theirs.0.end
-        };
-        let is_above = |bound| theirs.maximum.is_some_and(|theirs| theirs <= bound);
-        let divides = |divisor| theirs.multiple_of.is_some_and(|step| step.is_multiple_of(divisor));
-        let pattern = theirs.pattern.map(|id| self.writer.patterns.text(id));
-        let is_same = |id| pattern == Some(self.reader.patterns.text(id));
-        let keywords = [
-            (NUMBER, "minimum", ours.minimum <= theirs.minimum),
-            (NUMBER, "maximum", ours.maximum.is_none_or(is_above)),
-            (NUMBER, "multipleOf", ours.multiple_of.is_none_or(divides)),
-            (STRING, "minLength or maxLength", covers(&ours.length, &theirs.length)),
-            (STRING, "pattern", ours.pattern.is_none_or(is_same)),
-            (ARRAY, "minItems or maxItems", covers(&ours.item_count, &theirs.item_count)),
-            (ARRAY, "uniqueItems", !ours.has_unique_items || theirs.has_unique_items),
-            (OBJECT, "count of properties", covers(&ours.property_count, &theirs.property_count)),
-        ];
-        let stricter =
-            keywords.into_iter().find(|(kind, _, is_kept)| kind & types != 0 && !is_kept);
-        stricter.map(|(_, keyword, _)| keyword)
-    }
-
-    /// The subschemas that the property `name` must fit. There is at least one.
-    fn applying(&mut self, schema: &Schema, node: &Node, name: &str) -> Verdict<'a, Vec<NodeId>> {
-        let mut ids = Vec::from_iter(node.properties.get(name).copied());
-        for (pattern, id) in &node.pattern_properties {
-            ids.extend(schema.patterns.is_match(*pattern, name, self.steps)?.then_some(*id));
-        }
-        Ok(if ids.is_empty() { vec![node.other_properties] } else { ids })
-    }
-
-    /// Whether `read` follows from one of the subschemas that the writer applies together.
-    fn reads_any(&mut self, read: NodeId, written: &[NodeId], types: Types) -> Verdict<'a> {
-        for id in written.iter().skip(1) {
-            if passes(self.reads(read, *id, types))? {
-                return Ok(());
-            }
-        }
-        self.reads(read, written.first().copied().unwrap_or(ANYTHING), types)
-    }
-
-    fn properties(&mut self, read: NodeId, ours: &'a Node, theirs: &'a Node) -> Verdict<'a> {
-        let removed = theirs.properties.keys().filter(|name| !ours.properties.contains_key(*name));
-        for name in ours.properties.keys().chain(removed) {
-            self.steps.scan(name)?;
-            let is_added = !theirs.properties.contains_key(name);
-            let is_removed = !ours.properties.contains_key(name);
-            if self.is_lenient && (is_added || is_removed) {
-                continue;
-            }
-            let written = self.applying(self.writer, theirs, name)?;
-            for id in self.applying(self.reader, ours, name)? {
-                let verdict = self.reads_any(id, &written, ALL_TYPES);
-                if !passes(verdict)? {
-                    let was_open = self.writer.nodes[written[0]].refused_types == 0;
-                    unless(!(is_added && was_open), id, &ADDED, name)?;
-                    unless(!is_removed, read, &REMOVED, name)?;
-                    return verdict;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// The properties that neither side names.
-    fn undeclared(&mut self, read: NodeId, ours: &Node, theirs: &Node) -> Verdict<'a> {
-        let mut dropped = Vec::new();
-        for (pattern, id) in &theirs.pattern_properties {
-            dropped.push((self.writer.patterns.text(*pattern), *id));
-        }
-        let written = dropped.clone();
-        self.steps.take(written.len())?;
-        for (pattern, id) in &ours.pattern_properties {
-            let text = self.reader.patterns.text(*pattern);
-            written.iter().try_for_each(|(known, _)| self.steps.scan(known))?;
-            dropped.retain(|(known, _)| *known != text);
-            if let Some((_, same)) = written.iter().find(|(known, _)| *known == text) {
-                self.reads(*id, *same, ALL_TYPES)?;
-            } else if !self.is_lenient {
-                for other in
-                    written.iter().map(|(_, other)| *other).chain([theirs.other_properties])
+        self.exactly(|check| {
+            for written in required {
+                if let Some(nothing) = written.first().map(|part| part.at(NOTHING))
+                    && passes(check.reads(nothing, written))?
                 {
-                    self.reads(*id, other, ALL_TYPES)?;
+                    return Ok(true);
                 }
             }
-        }
-        for other in dropped.into_iter().map(|(_, other)| other).chain([theirs.other_properties]) {
-            let is_kept =
-                self.is_lenient || passes(self.reads(ours.other_properties, other, ALL_TYPES))?;
-            unless(is_kept, read, &CLOSED, "")?;
-        }
-        Ok(())
+            let mut rest = given.of_types(types, check.steps)?;
+            for refused in std::mem::take(&mut rest.refused) {
+                if passes(check.accepts(refused, &rest))? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
     }
 
-    fn presence(&mut self, read: NodeId, ours: &'a Node, theirs: &Node) -> Verdict<'a> {
-        for name in &ours.required {
-            self.steps.scan(name)?;
-            let declared = ours.properties.get(name);
-            let has_default = declared.is_some_and(|id| self.reader.nodes[*id].has_default);
-            unless(has_default || theirs.required.contains(name), read, &REQUIRED, name)?;
-        }
-        for (name, needed) in &ours.dependencies {
-            theirs.dependencies.iter().try_for_each(|(known, _)| self.steps.scan(known))?;
-            let same = theirs.dependencies.iter().filter(|(known, _)| known == name);
-            self.reads_any(*needed, &Vec::from_iter(same.map(|(_, id)| *id)), OBJECT)?;
-        }
-        Ok(())
+    fn exactly<T>(&mut self, prove: impl FnOnce(&mut Self) -> Verdict<'a, T>) -> Verdict<'a, T> {
+        let outer = std::mem::replace(&mut self.policy, Policy::Exact);
+        let verdict = self.nested(prove);
+        self.policy = outer;
+        verdict
     }
-}
 
-fn passes(verdict: Verdict) -> Verdict<bool> {
-    match verdict {
-        Err(Failure::Changed(..)) => Ok(false),
-        verdict => verdict.map(|()| true),
+    fn nested<T>(&mut self, prove: impl FnOnce(&mut Self) -> Verdict<'a, T>) -> Verdict<'a, T> {
+        if self.depth == MAX_COMPARISON_DEPTH {
+            return Err(Failure::Exhausted);
+        }
+        self.steps.take(1)?;
+        self.depth += 1;
+        let verdict = prove(self);
+        self.depth -= 1;
+        verdict
     }
-}
-
-fn unless<'a>(is_kept: bool, read: NodeId, change: &'static Change, name: &'a str) -> Verdict<'a> {
-    if is_kept { Ok(()) } else { Err(Failure::Changed(read, change, name)) }
 }

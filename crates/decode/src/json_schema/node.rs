@@ -13,6 +13,9 @@ pub type NodeId = usize;
 /// The subschema that stands for an absent keyword. It accepts everything.
 pub const ANYTHING: NodeId = 0;
 
+/// The subschema that refuses everything. It is part of no document.
+pub const NOTHING: NodeId = 1;
+
 /// A set of the types below.
 pub type Types = u8;
 pub const NULL: Types = 1;
@@ -42,6 +45,8 @@ pub struct Schema {
     pub(super) patterns: Patterns,
     /// With the names of the references. The schema itself is the last, and has no name.
     pub(super) documents: Vec<(String, Document<'static>)>,
+    /// The subschemas with a dynamic anchor, if a `$dynamicRef` or `$recursiveRef` can choose among several.
+    pub(super) dynamic_targets: Vec<NodeId>,
     pub title: Option<String>,
 }
 
@@ -55,8 +60,10 @@ pub struct Node {
     pub has_default: bool,
     /// The types that meet a keyword which cannot be checked, and the reason for a producer.
     pub unchecked: Vec<(Types, String)>,
-    /// `enum` and `const`, as comparable texts.
-    pub values: Option<BTreeSet<String>>,
+    /// The keywords whose meaning is unknown, with a hash of each value. Only the same value is compatible.
+    pub opaque: Vec<(String, u64)>,
+    /// `enum` and `const`, as comparable texts with their indexes in the document.
+    pub values: Option<BTreeMap<String, usize>>,
     /// The types that none of `values` has.
     pub absent_types: Types,
     /// With whether the bound itself is refused, so the larger pair is the stricter.
@@ -111,6 +118,20 @@ impl Node {
     pub fn is_constant(&self) -> bool {
         self.values.as_ref().is_some_and(|values| values.len() == 1)
     }
+
+    /// The subschemas of all keywords, in a fixed order.
+    pub fn children(&self) -> impl Iterator<Item = NodeId> {
+        let lists = [&self.first_items, &self.all_of, &self.any_of, &self.one_of];
+        let branches = self.condition.map(|condition| [condition, self.then, self.otherwise]);
+        (self.properties.values().chain(lists.into_iter().flatten()).copied())
+            .chain(self.pattern_properties.iter().map(|(_, id)| *id))
+            .chain(self.dependencies.iter().map(|(_, id)| *id))
+            .chain(self.contains.as_ref().map(|(id, _)| *id))
+            .chain(self.not)
+            .chain(branches.into_iter().flatten())
+            .chain([self.other_items, self.other_properties, self.property_names])
+            .chain([self.unevaluated_items, self.unevaluated_properties])
+    }
 }
 
 impl Schema {
@@ -126,9 +147,8 @@ impl Schema {
 
     /// The first keyword that cannot be checked, with its path.
     pub fn unchecked(&self) -> Option<String> {
-        let mut nodes = self.nodes.iter().enumerate();
-        nodes.find_map(|(id, node)| {
-            node.unchecked.first().map(|(_, why)| Misfit::at(&self.path(id), why).0)
+        used(&self.nodes, self.root).into_iter().find_map(|id| {
+            self.nodes[id].unchecked.first().map(|(_, why)| Misfit::at(&self.path(id), why).0)
         })
     }
 
@@ -138,6 +158,16 @@ impl Schema {
         let (name, document) = &self.documents[document];
         format!("{name}#{}", document.at(index).path())
     }
+}
+
+/// The subschemas that a value can meet. A definition without a `$ref` to it is not among them.
+pub fn used(nodes: &[Node], root: NodeId) -> BTreeSet<NodeId> {
+    let mut used = BTreeSet::from([root]);
+    let mut waiting = vec![root];
+    while let Some(id) = waiting.pop() {
+        waiting.extend(nodes[id].children().filter(|child| used.insert(*child)));
+    }
+    used
 }
 
 pub fn type_of(json: Json, integers_have_no_point: bool) -> Types {

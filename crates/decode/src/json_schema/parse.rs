@@ -2,13 +2,16 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 use super::address;
 use super::node::{
-    ALL_TYPES, Count, Node, NodeId, OBJECT, STRING, Schema, TYPE_NAMES, Types, type_of,
+    ALL_TYPES, Count, NOTHING, Node, NodeId, OBJECT, STRING, Schema, TYPE_NAMES, Types, type_of,
+    used,
 };
 use super::pattern::{PatternId, Patterns, is_balanced};
+use super::text::standard_json;
 use crate::document::{Document, Json, Number, Shape, Style};
 use crate::error::SchemaError;
 use crate::limits::{MAX_NAME_BYTES, MAX_SUBSCHEMAS};
@@ -26,6 +29,8 @@ struct Scope {
 
 enum Problem<'a> {
     Expected(Json<'a>, &'static str),
+    /// A value that the drafts forbid and Confluent's registry accepts, such as a negative length.
+    Tolerated,
     TooLarge(Json<'a>),
 }
 
@@ -43,15 +48,21 @@ struct Parser<'a> {
     passed: BTreeMap<(usize, usize), Members<'a>>,
     /// Each `$ref` that waits to be followed.
     links: Vec<(NodeId, Json<'a>, Scope)>,
+    /// The first invalid keyword of each subschema, and what was expected there. It is an error only if the subschema is used.
+    invalid: BTreeMap<NodeId, (Json<'a>, &'static str)>,
+    dynamic_anchors: Vec<NodeId>,
+    has_dynamic_links: bool,
 }
 
 pub fn parse(text: &str, references: &[Referenced], checks: Checks) -> Result<Schema, SchemaError> {
     let mut documents = Vec::new();
     for Referenced { name, text } in references.iter().chain([&Referenced { name: "", text }]) {
-        let document = Document::of_schema(text).map_err(|error| error.within(name))?;
+        let document =
+            Document::parse(standard_json(text).into()).map_err(|error| error.within(name))?;
         documents.push(((*name).to_owned(), document));
     }
-    let mut parser = Parser { nodes: vec![Node::default()], ..Parser::default() };
+    let nothing = Node { refused_types: ALL_TYPES, ..Node::default() };
+    let mut parser = Parser { nodes: vec![Node::default(), nothing], ..Parser::default() };
     let mut root = 0;
     let own = documents[references.len()].1.root();
     for (index, (name, document)) in documents.iter().enumerate() {
@@ -65,13 +76,21 @@ pub fn parse(text: &str, references: &[Referenced], checks: Checks) -> Result<Sc
         root = parser.add(json, &scope).map_err(|problem| problem.error().within(name))?;
     }
     while let Some((id, link, scope)) = parser.links.pop() {
-        parser.follow(id, link, &scope).map_err(Problem::error)?;
+        let outcome = parser.follow(id, link, &scope);
+        parser.note(outcome, id, "$ref", link, &scope).map_err(Problem::error)?;
     }
+    if let Some((json, what)) =
+        used(&parser.nodes, root).iter().find_map(|id| parser.invalid.get(id))
+    {
+        return Err(Problem::Expected(*json, what).error());
+    }
+    let has_choice = parser.has_dynamic_links && parser.dynamic_anchors.len() > 1;
+    let dynamic_targets = if has_choice { parser.dynamic_anchors.clone() } else { Vec::new() };
     let title = own.get_string("title").map(Cow::into_owned);
     let nodes = std::mem::take(&mut parser.nodes);
     let patterns = std::mem::take(&mut parser.patterns);
     drop(parser);
-    Ok(Schema { nodes, root, patterns, documents, title })
+    Ok(Schema { nodes, root, patterns, documents, dynamic_targets, title })
 }
 
 fn draft(json: Json) -> Option<u16> {
@@ -84,6 +103,7 @@ impl Problem<'_> {
     fn error(self) -> SchemaError {
         match self {
             Problem::Expected(json, what) => json.invalid(format!("expected {what}")),
+            Problem::Tolerated => SchemaError::invalid("a keyword has an invalid value"),
             Problem::TooLarge(json) => SchemaError::too_large(json.invalid(format!(
                 "a schema may have {MAX_SUBSCHEMAS} subschemas, and ids of {MAX_NAME_BYTES} bytes"
             ))),
@@ -93,7 +113,7 @@ impl Problem<'_> {
 
 impl<'a> Parser<'a> {
     fn new_node(&mut self, json: Json<'a>, scope: &Scope) -> Parsed<'a, NodeId> {
-        if self.nodes.len() > MAX_SUBSCHEMAS {
+        if self.nodes.len() > MAX_SUBSCHEMAS + NOTHING {
             return Err(Problem::TooLarge(json));
         }
         let place = (scope.document, json.index);
@@ -116,6 +136,9 @@ impl<'a> Parser<'a> {
         self.by_place.insert((scope.document, json.index), id);
         self.nodes[id].refused_types = if json.boolean() == Some(false) { ALL_TYPES } else { 0 };
         let scope = self.enter(json, scope)?;
+        if json.get("$dynamicAnchor").or_else(|| json.get("$recursiveAnchor")).is_some() {
+            self.dynamic_anchors.push(id);
+        }
         let only_refers = scope.draft <= 7 && json.get("$ref").is_some();
         for (key, value) in json.by_name() {
             if only_refers && !["$ref", "definitions", "$defs", "default"].contains(&&*key) {
@@ -124,22 +147,49 @@ impl<'a> Parser<'a> {
             let outcome = assertion(&mut self.nodes[id], &key, value, json, scope.draft)
                 .and_then(|()| self.of_contents(id, &key, value, json, &scope))
                 .and_then(|()| self.of_whole(id, &key, value, &scope));
-            match outcome {
-                Err(Problem::Expected(..)) if scope.checks == Checks::Forgiving => {
-                    self.cannot_check(id, ALL_TYPES, &format!("invalid \"{key}\""));
-                }
-                outcome => outcome?,
+            let is_idle = matches!(&*key, "definitions" | "$defs")
+                || matches!(&*key, "then" | "else") && json.get("if").is_none();
+            if !is_idle || matches!(outcome, Err(Problem::TooLarge(_))) {
+                self.note(outcome, id, &key, value, &scope)?;
             }
         }
         self.nodes[id].choices_by_value = self.choices_by_value(&self.nodes[id]);
         Ok(id)
     }
 
+    /// Notes a keyword that could not be read. Only a limit stops the parser.
+    fn note(
+        &mut self,
+        outcome: Parsed<'a>,
+        id: NodeId,
+        key: &str,
+        value: Json,
+        scope: &Scope,
+    ) -> Parsed<'a> {
+        match outcome {
+            Ok(()) | Err(Problem::TooLarge(_)) => return outcome,
+            Err(Problem::Expected(json, what)) if scope.checks == Checks::Strict => {
+                self.invalid.entry(id).or_insert((json, what));
+            }
+            Err(_) => {}
+        }
+        // Invalid keywords can lie within each other, so their whole texts would take too much memory.
+        let mut hasher = DefaultHasher::new();
+        value.print(Style::Comparable).hash(&mut hasher);
+        self.nodes[id].opaque.push((key.to_owned(), hasher.finish()));
+        let what = match value.string() {
+            Some(link) if key == "$ref" => format!("$ref to {link}"),
+            _ => format!("invalid \"{key}\""),
+        };
+        self.cannot_check(id, ALL_TYPES, &what);
+        Ok(())
+    }
+
     /// An enum whose values have titles is written as hundreds of alternatives.
     fn choices_by_value(&self, node: &Node) -> Option<BTreeMap<String, Vec<NodeId>>> {
         let mut index = BTreeMap::<String, Vec<NodeId>>::new();
         for choice in node.any_of.iter().chain(&node.one_of) {
-            for value in self.nodes[*choice].values.as_ref()? {
+            for value in self.nodes[*choice].values.as_ref()?.keys() {
                 index.entry(value.clone()).or_default().push(*choice);
             }
         }
@@ -178,7 +228,10 @@ impl<'a> Parser<'a> {
     ) -> Parsed<'a> {
         let has_tuple = || json.get("items").is_some_and(|items| items.is(Shape::Array));
         match (key, scope.draft) {
-            ("pattern", _) => self.nodes[id].pattern = Some(self.pattern(id, STRING, value)?),
+            ("pattern", _) => {
+                let text = string(value)?.text();
+                self.nodes[id].pattern = Some(self.pattern(id, STRING, &text, value)?);
+            }
             ("items", ..2020) if has_tuple() => {
                 self.nodes[id].first_items = self.list(value, scope)?
             }
@@ -204,8 +257,9 @@ impl<'a> Parser<'a> {
                 }
             }
             ("patternProperties", _) => {
-                for (pattern, inner) in object(value)?.members() {
-                    let entry = (self.pattern(id, OBJECT, pattern)?, self.add(inner, scope)?);
+                for (pattern, inner) in object(value)?.by_name() {
+                    let pattern = self.pattern(id, OBJECT, &pattern, inner)?;
+                    let entry = (pattern, self.add(inner, scope)?);
                     self.nodes[id].pattern_properties.push(entry);
                 }
             }
@@ -229,10 +283,14 @@ impl<'a> Parser<'a> {
         match (key, scope.draft) {
             ("$ref", _) => self.links.push((id, string(value)?, scope.clone())),
             ("$recursiveRef", 2019) | ("$dynamicRef", 2020) => {
-                self.cannot_check(id, ALL_TYPES, key)
+                // The check of compatibility follows the link as if it were a `$ref`.
+                self.cannot_check(id, ALL_TYPES, key);
+                self.has_dynamic_links = true;
+                let scope = Scope { checks: Checks::Forgiving, ..scope.clone() };
+                self.links.push((id, value, scope));
             }
-            ("allOf" | "anyOf" | "oneOf", _) if value.size() == 1 => {
-                return Err(Problem::Expected(value, "an array of at least one schema"));
+            ("anyOf" | "oneOf", _) if value.is(Shape::Array) && value.size() == 1 => {
+                return Err(Problem::Tolerated);
             }
             ("allOf", _) => self.nodes[id].all_of = self.list(value, scope)?,
             ("anyOf", _) => self.nodes[id].any_of = self.list(value, scope)?,
@@ -242,7 +300,8 @@ impl<'a> Parser<'a> {
             ("then", 7..) => self.nodes[id].then = self.add(value, scope)?,
             ("else", 7..) => self.nodes[id].otherwise = self.add(value, scope)?,
             ("definitions" | "$defs", _) => {
-                for (_, inner) in object(value)?.members() {
+                let definitions = object(value)?.members().map(|(_, inner)| inner);
+                for inner in definitions.filter(|inner| inner.is(Shape::Object)) {
                     self.add(inner, scope)?;
                 }
             }
@@ -271,12 +330,17 @@ impl<'a> Parser<'a> {
         Ok(ids)
     }
 
-    fn pattern(&mut self, id: NodeId, types: Types, json: Json<'a>) -> Parsed<'a, PatternId> {
-        let text = string(json)?.text();
-        if !is_balanced(&text) {
+    fn pattern(
+        &mut self,
+        id: NodeId,
+        types: Types,
+        text: &str,
+        json: Json<'a>,
+    ) -> Parsed<'a, PatternId> {
+        if !is_balanced(text) {
             return Err(Problem::Expected(json, "a regular expression whose brackets pair up"));
         }
-        let pattern = self.patterns.add(&text);
+        let pattern = self.patterns.add(text);
         if !self.patterns.can_check(pattern) {
             self.cannot_check(id, types, &format!("pattern {text}"));
         }
@@ -293,14 +357,14 @@ impl<'a> Parser<'a> {
 
     fn follow(&mut self, id: NodeId, link: Json<'a>, scope: &Scope) -> Parsed<'a> {
         let text = link.text();
-        match self.find(&text, scope) {
+        // Confluent's registry also finds the `definitions` of a document under the name `$defs`.
+        let older = || text.replacen("#/$defs/", "#/definitions/", 1);
+        match self.find(&text, scope).or_else(|| self.find(&older(), scope)) {
             Some((json, scope)) => {
                 let target = self.add(json, &scope)?;
                 self.nodes[id].all_of.push(target);
             }
-            None if scope.checks == Checks::Forgiving || text.contains("://json-schema.org/") => {
-                self.cannot_check(id, ALL_TYPES, &format!("$ref to {text}"));
-            }
+            None if text.contains("://json-schema.org/") => return Err(Problem::Tolerated),
             None => {
                 let what = "a part of this schema, or the name of a reference; nothing is fetched";
                 return Err(Problem::Expected(link, what));
@@ -355,7 +419,7 @@ fn assertion<'a>(
             node.maximum = Some(node.maximum.unwrap_or(bound).min(bound));
         }
         "multipleOf" if number()? > Number::default() => node.multiple_of = value.number(),
-        "multipleOf" => return Err(Problem::Expected(value, "a number above 0")),
+        "multipleOf" => return Err(Problem::Tolerated),
         "minLength" => node.length.0.start = count(value)?,
         "maxLength" => node.length.0.end = count(value)? + 1,
         "minItems" => node.item_count.0.start = count(value)?,
@@ -372,13 +436,13 @@ fn assertion<'a>(
 }
 
 fn allow_only(node: &mut Node, values: &mut dyn Iterator<Item = Json>) {
-    let mut allowed = BTreeSet::new();
+    let mut allowed = BTreeMap::new();
     node.absent_types = ALL_TYPES;
     for value in values {
         let text = value.print(Style::Comparable);
-        if node.values.as_ref().is_none_or(|earlier| earlier.contains(&text)) {
+        if node.values.as_ref().is_none_or(|earlier| earlier.contains_key(&text)) {
             node.absent_types &= !type_of(value, false);
-            allowed.insert(text);
+            allowed.insert(text, value.index);
         }
     }
     node.values = Some(allowed);
@@ -402,7 +466,8 @@ fn names(json: Json) -> Parsed<BTreeSet<String>> {
 }
 
 fn count(json: Json) -> Parsed<usize> {
-    let count: u128 = json.integer().ok_or(Problem::Expected(json, "an integer from 0 on"))?;
+    shaped(json, Shape::Number, "an integer from 0 on")?;
+    let count: u128 = json.integer().ok_or(Problem::Tolerated)?;
     Ok(count.min(usize::MAX as u128 - 1) as usize)
 }
 

@@ -1,15 +1,14 @@
 //! The regular expressions of a schema. The library compiles them, and the search is ours, because
 //! it must count its steps: an automaton may be in thousands of states at each byte.
 
+mod automaton;
 mod cost;
 
-use regex_automata::nfa::thompson::{self, NFA, State};
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::hir::translate::Translator;
 
-use crate::limits::{
-    MAX_AUTOMATA_BYTES, MAX_AUTOMATON_BYTES, MAX_PATTERN_BYTES, MAX_PATTERNS, STATES_PER_STEP,
-};
+use self::automaton::{Automaton, LOOK_AROUNDS};
+use crate::limits::{MAX_AUTOMATA_BYTES, MAX_AUTOMATON_BYTES, MAX_PATTERN_BYTES, MAX_PATTERNS};
 use crate::steps::{Exhausted, Steps};
 
 /// The letters whose escapes stand for sets of characters.
@@ -20,8 +19,8 @@ pub type PatternId = usize;
 
 #[derive(Default)]
 pub struct Patterns {
-    /// An expression that looks around, refers back or is too large has no automaton.
-    known: Vec<(String, Option<NFA>)>,
+    /// An expression that refers back or is too large has no automaton.
+    known: Vec<(String, Option<Automaton>)>,
     /// The memory of the automata. An attempt that met its limit counts in full.
     pub bytes: usize,
 }
@@ -36,7 +35,7 @@ impl Patterns {
         })
     }
 
-    fn compile(&mut self, text: &str) -> Option<NFA> {
+    fn compile(&mut self, text: &str) -> Option<Automaton> {
         let room = MAX_AUTOMATA_BYTES.saturating_sub(self.bytes).min(MAX_AUTOMATON_BYTES);
         if text.len() > MAX_PATTERN_BYTES || self.known.len() >= MAX_PATTERNS || room == 0 {
             return None;
@@ -48,12 +47,10 @@ impl Patterns {
         let charged = self.bytes.saturating_add(cost::of_classes(&tree));
         self.bytes = (charged <= MAX_AUTOMATA_BYTES).then_some(charged)?;
         let room = room.min(MAX_AUTOMATA_BYTES - charged);
-        let parsed = Translator::new().translate(&text, &tree);
-        let limits = thompson::Config::new().nfa_size_limit(Some(room));
-        let limits = limits.which_captures(thompson::WhichCaptures::None);
-        let automaton =
-            thompson::Compiler::new().configure(limits).build_from_hir(&parsed.ok()?).ok();
-        self.bytes += automaton.as_ref().map_or(room, NFA::memory_usage);
+        let parsed = Translator::new().translate(&text, &tree).ok()?;
+        let mut left = room;
+        let automaton = Automaton::compile(parsed, &mut left);
+        self.bytes += if automaton.is_some() { room - left } else { room };
         automaton
     }
 
@@ -72,54 +69,30 @@ impl Patterns {
         steps: &mut Steps,
     ) -> Result<bool, Exhausted> {
         steps.take(1)?;
-        self.known[id]
-            .1
-            .as_ref()
-            .map_or(Ok(false), |automaton| search(automaton, text.as_bytes(), steps))
+        self.known[id].1.as_ref().map_or(Ok(false), |automaton| automaton.is_match(text, steps))
     }
 }
 
-/// Follows all paths through the automaton at once (Thompson's algorithm).
-fn search(automaton: &NFA, text: &[u8], steps: &mut Steps) -> Result<bool, Exhausted> {
-    let mut is_reached = vec![false; automaton.states().len()];
-    steps.take(is_reached.len() >> 10)?;
-    let mut reached = Vec::new();
-    let mut waiting = vec![automaton.start_unanchored()];
-    let mut following = Vec::new();
-    let mut at = 0;
-    while !waiting.is_empty() {
-        let mut visits = 0;
-        while let Some(id) = waiting.pop() {
-            steps.take(usize::from(visits % STATES_PER_STEP == 0))?;
-            visits += 1;
-            if std::mem::replace(&mut is_reached[id.as_usize()], true) {
-                continue;
-            }
-            reached.push(id);
-            match automaton.state(id) {
-                State::Match { .. } => return Ok(true),
-                State::ByteRange { trans } => {
-                    following.extend(trans.matches(text, at).then_some(trans.next))
-                }
-                State::Sparse(ranges) => following.extend(ranges.matches(text, at)),
-                State::Dense(table) => following.extend(table.matches(text, at)),
-                State::Look { look, next } => waiting
-                    .extend(automaton.look_matcher().matches(*look, text, at).then_some(*next)),
-                State::Union { alternates } => waiting.extend(alternates.iter()),
-                State::BinaryUnion { alt1, alt2 } => waiting.extend([alt1, alt2]),
-                State::Capture { next, .. } => waiting.push(*next),
-                State::Fail => {}
-            }
-        }
-        reached.drain(..).for_each(|id| is_reached[id.as_usize()] = false);
-        std::mem::swap(&mut waiting, &mut following);
-        at += 1;
-    }
-    Ok(false)
+/// Whether no text matches both expressions, because they demand different beginnings, as `^a_` and `^b_` do.
+pub fn are_disjoint(left: &str, right: &str) -> bool {
+    beginning(left).zip(beginning(right)).any(|(left, right)| left != right)
+}
+
+/// Characters with which each matching text begins.
+fn beginning(text: &str) -> impl Iterator<Item = u8> {
+    let rest = text.strip_prefix('^').filter(|rest| !rest.contains('|')).unwrap_or("").as_bytes();
+    let is_literal = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_-:/@".contains(byte);
+    let length = rest.iter().take_while(is_literal).count();
+    let is_last_optional = rest.get(length).is_some_and(|next| b"?*{".contains(next));
+    rest.iter().copied().take(length.saturating_sub(usize::from(is_last_optional)))
 }
 
 /// Whether the brackets of an expression pair up. Dialects differ in nearly all else.
 pub fn is_balanced(text: &str) -> bool {
+    // Java reads the text between `\Q` and `\E` literally.
+    if text.contains("\\Q") {
+        return true;
+    }
     let mut open = 0;
     let mut is_in_class = false;
     let mut chars = text.chars();
@@ -175,6 +148,12 @@ fn translated(text: &str) -> Option<String> {
                 other => result.extend(['\\', other]),
             },
             '(' if is_in_class => result.push_str("\\("),
+            '(' if look_around(chars.as_str()).is_some() => {
+                let (opening, name) = look_around(chars.as_str())?;
+                // The library knows no look-around, so it gets a group with a unique name.
+                result.extend([format!("(?<{name}{}>", result.len())]);
+                chars.nth(opening.len() - 1);
+            }
             '(' if chars.as_str().strip_prefix('?').is_some_and(|rest| {
                 !rest.trim_start_matches(['i', 'm', 's', '-']).starts_with([':', '<', ')'])
             }) =>
@@ -200,6 +179,10 @@ fn translated(text: &str) -> Option<String> {
         forbids_range = forbids_next_range;
     }
     Some(result)
+}
+
+fn look_around(text: &str) -> Option<(&'static str, &'static str)> {
+    LOOK_AROUNDS.into_iter().find(|(opening, _)| text.starts_with(opening))
 }
 
 fn begins_set(text: &str) -> bool {

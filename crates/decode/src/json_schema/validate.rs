@@ -5,13 +5,28 @@ use std::collections::BTreeSet;
 use super::node::{ALL_TYPES, ANYTHING, Count, Node, NodeId, Schema, type_name, type_of};
 use crate::document::{Json, Shape, Style, Wrong};
 use crate::limits::{BYTES_PER_STEP, MAX_EVALUATED, MAX_SUBSCHEMA_DEPTH};
-use crate::steps::Steps;
+use crate::steps::{Exhausted, Steps};
 
 type Outcome<'a, T = ()> = Result<T, Wrong<'a>>;
 
 pub fn validate<'a>(schema: &'a Schema, json: Json<'a>) -> Outcome<'a> {
     let steps = Steps::to_validate(json.raw().len());
     Walk { schema, steps, depth: 0, watched: None, evaluated: Vec::new() }.check(schema.root, json)
+}
+
+/// Whether a value fits a subschema, within the steps of a check of compatibility. `None` if that cannot be checked.
+pub fn fits(
+    schema: &Schema,
+    id: NodeId,
+    json: Json,
+    steps: &mut Steps,
+) -> Result<Option<bool>, Exhausted> {
+    let mut walk =
+        Walk { schema, steps: Steps(steps.0), depth: 0, watched: None, evaluated: Vec::new() };
+    let answer = walk.fits(id, json).ok();
+    *steps = walk.steps;
+    steps.take(1)?;
+    Ok(answer)
 }
 
 struct Walk<'a> {
@@ -109,8 +124,8 @@ impl<'a> Walk<'a> {
             return Err(Wrong::Final(why));
         }
         if let Some(values) = &node.values {
-            let is_listed = json.is(Shape::String) && values.contains(json.raw())
-                || values.contains(&self.comparable(json)?);
+            let is_listed = json.is(Shape::String) && values.contains_key(json.raw())
+                || values.contains_key(&self.comparable(json)?);
             holds(is_listed, json, "enum or const")?;
         }
         match json.shape() {

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{define, framed};
 use crate::SchemaType::{Avro, Json, Protobuf};
@@ -81,9 +81,10 @@ fn an_invalid_json_schema_is_refused_with_its_place() {
         r##"[] => at /: expected a schema
         {"properties":{"a/b":{"type":"text"}}} => at /properties/a~1b/type
         {"required":true} => at /required
-        {"minLength":-1} => at /minLength
-        {"multipleOf":0} => above 0
-        {"anyOf":[]} => at least one
+        {"minLength":"1"} => at /minLength
+        {"anyOf":{}} => an array of schemas
+        {"$ref":"#/$defs/a","$defs":{"a":{"type":"text"}}} => at /$defs/a/type
+        {"maximum":Infinity} => a number
         {"pattern":"(a"} => at /pattern
         {"items":{"$ref":"#/definitions/a"}} => at /items/$ref
         {"$ref":"other.json"} => nothing is fetched"##,
@@ -216,9 +217,4 @@ fn schemas_at_the_limits_leave_stack_and_time_alone() {
     let files = Vec::from_iter((0..40).map(|number| (number.to_string(), imports(number))));
     let references = Vec::from_iter(files.iter().map(|(name, text)| Referenced { name, text }));
     assert!(Definition::parse(Protobuf, &imports(40), &references).is_ok());
-    let links =
-        (1..1_000).map(|next| json!({"properties": {"a": {"$ref": format!("#/x/{next}")}}}));
-    let chain = json!({"$ref": "#/x/0", "x": Value::from_iter(links.chain([json!({})]))});
-    let chain = define(Json, &chain.to_string());
-    assert!(chain.cannot_read(&chain, false, &mut { MAX_COMPATIBILITY_STEPS }).is_err());
 }

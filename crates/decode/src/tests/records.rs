@@ -96,7 +96,7 @@ fn json_is_validated_exactly_or_refused() {
         "pattern":"(?x)a" | "a" | cannot check
         "pattern":"^[\\p{L} ]{1,100}\\p{Script=Greek}$" | "Zoë 李λ" | ok
         "pattern":"^\\p{Lu}" | "é" | expected the pattern
-        "not":{"pattern":"(?=a)"} | "b" | cannot check
+        "not":{"pattern":"(a)\\1"} | "b" | cannot check
         "pattern":"(a{1000}){1000}" | "b" | cannot check
         "$schema":"2020-12","unevaluatedProperties":false,"anyOf":[{},{"properties":{"a":{}}}] | {"a":1} | ok
         "$schema":"2020-12","unevaluatedProperties":false,"if":{"properties":{"a":{}},"required":["b"]} | {"a":1} | at /a:
@@ -122,7 +122,7 @@ fn json_is_validated_exactly_or_refused() {
     assert!(
         reason(&titled, b"[0]").contains("several") && reason(&titled, b"[-1]").contains("no alt")
     );
-    assert!(encode(&define(Json, r#"{"pattern":"(?=a)"}"#), r#""a""#, Plain).is_ok());
+    assert!(encode(&define(Json, r#"{"pattern":"(a)\\1"}"#), r#""a""#, Plain).is_ok());
     let levels =
         (1..60).map(|next| json!({"allOf": vec![json!({"$ref": format!("#/x/{next}")}); 2]}));
     let doubling = json!({"$ref": "#/x/0", "x": Value::from_iter(levels.chain([json!({})]))});
