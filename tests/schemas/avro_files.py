@@ -73,6 +73,8 @@ class Schemas:
         field = {key: value for key, value in self.extras().items() if key != "default"} | {"name": name, "type": self.any_type(depth, namespace)}
         if self.chance(0.4):
             field["default"] = self.any_json() if self.chance(0.03) else self.any_default(field["type"])
+        if field["type"] in ("float", "double") and self.chance(0.1):
+            field["default"] = self.dice.choice(["NaN", "+Infinity", "1e999", "nan"])
         if self.chance(0.1):
             field["order"] = self.dice.choice(["ascending", "Ascending", "DESCENDING", "ignore"])
         if self.chance(0.1):
@@ -87,7 +89,7 @@ class Schemas:
             case "boolean": return False
             case "int": return self.dice.choice(NUMBERS[:3])
             case "long": return self.dice.choice(NUMBERS[:6])
-            case "float" | "double": return self.dice.choice([*NUMBERS, "0.0", "NaN", "-Infinity", " 1.50f"])
+            case "float" | "double": return self.dice.choice([*NUMBERS, "0.0", " 1.50f"])
             case "array": return [self.any_default(schema["items"]) for _ in range(self.dice.randrange(3))]
             case "map": return {key: self.any_default(schema["values"]) for key in self.dice.sample(STRINGS, self.dice.randrange(3))}
             case "record" | "error": return {field["name"]: self.any_default(field["type"]) for field in schema["fields"] if "default" not in field or self.chance(0.5)}

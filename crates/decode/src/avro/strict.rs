@@ -1,7 +1,7 @@
 //! The rules that Apache Avro's Java parser has for a new schema, and that decoding does not need.
 //!
-//! Only the rules for names are wider here: Java's serializers and Connect's converter write and read
-//! letters of any alphabet, and hyphens in a namespace.
+//! The rules are wider here for what Connect's converter writes and Java's deserializer reads: letters
+//! of any alphabet, hyphens in a namespace, and the default `"NaN"` of an optional `double`.
 
 use std::collections::BTreeSet;
 
@@ -213,6 +213,9 @@ impl Defaults<'_> {
                 self.steps.scan(json.raw())?;
                 let is_long = matches!(number, Type::Long(_)) && integer::<i64>(json).is_some();
                 Ok(is_long || integer::<i32>(json).is_some())
+            }
+            (Type::Float | Type::Double, Shape::String) => {
+                Ok(matches!(json.raw(), r#""NaN""# | r#""Infinity""# | r#""-Infinity""#))
             }
             (Type::Null, Shape::Null)
             | (Type::Boolean, Shape::Boolean)

@@ -33,6 +33,7 @@ fn a_field_is_stored_and_normalized_as_by_confluent() {
         "type":"double","default":5e-324 | "type":"double","default":4.9E-324 | =
         "type":"float","default":16777217 | = | "type":"float","default":1.6777216E7
         "type":"bytes","default":"\u001f\u0100" | "type":"bytes","default":"\u001FĀ" | "type":"bytes","default":"\u001F?"
+        "type":["double","null"],"default":"NaN" | = | "type":["double","null"]
         "type":["null","int"],"default":1 | = | "type":["null","int"]
         "doc":null,/* a */"order":"IGNORE","type":{"type":"int","doc":""} | "type":"int","order":"ignore" | =
         "type":"int","y":1,"x":{"b":1,"a":-0},"y":2 | "type":"int","y":2,"x":{"b":1,"a":0} | "type":"int","x":{"a":0,"b":1},"y":2

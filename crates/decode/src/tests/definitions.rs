@@ -38,6 +38,7 @@ fn invalid_avro_is_refused_with_its_place() {
         {"type":"enum","name":"e","symbols":["A"],"default":"B"} => none of the symbols
         [{"type":"map","values":{"type":"fixed","name":"f","size":2}},{"type":"fixed","name":"f","size":1}] => at /1: f is defined already
         [{"type":"map","values":".f"},{"type":"fixed","name":"f","size":1}] => at /0/values: Java cannot
+        {"type":"record","name":"r","fields":[{"name":"a","type":["double"],"default":"0.0"}]} => /0/default
         {"type":"fixed","name":"f","size":1.0} => at /size:
         {"type":"fixed","name":"f","size":1,"aliases":["a.b-c"]} => at /aliases/0
         {"type":"map","values":"int","x":[9223372036854775808]} => at /x/0: the integer
