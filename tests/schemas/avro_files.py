@@ -54,6 +54,8 @@ class Schemas:
 
     def named(self, depth: int, outer: str, kind: str) -> dict[str, Any]:
         schema = self.extras() | {"type": kind, "name": self.any_name()} | self.dice.choice([{}, {}, {"namespace": "a"}, {"namespace": ""}])
+        if kind == "record":  # If a record has the simple name of a type without a namespace, Millrace differs on purpose.
+            schema["name"] += f"_{len(self.defined)}"
         prefix, dot, name = schema["name"].rpartition(".")
         namespace = prefix if dot else schema.get("namespace", outer)
         self.defined.append((f"{namespace}.{name}".lstrip("."), schema))
