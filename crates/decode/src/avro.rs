@@ -6,9 +6,9 @@
 
 mod compatible;
 mod encode;
-mod jackson;
 mod legacy;
 mod logical;
+mod number;
 mod print;
 mod schema;
 mod strict;

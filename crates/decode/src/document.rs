@@ -3,6 +3,7 @@
 //! Unlike a tree of values, this takes one allocation, keeps the order of members and the digits of
 //! numbers, and can name the place of each value.
 
+pub mod jackson;
 mod number;
 mod scan;
 

@@ -1,6 +1,6 @@
 //! Which logical types Java recognizes. It prints their attributes before the other properties.
 
-use super::jackson::integer;
+use super::number::integer;
 use super::schema::{BytesMeaning, IntegerMeaning, Schema, Type, TypeId};
 use crate::document::Json;
 

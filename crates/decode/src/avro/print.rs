@@ -7,12 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::jackson::{
-    self, Member, write_comma, write_double, write_key, write_string, write_value,
-};
 use super::legacy::legacy_identity;
 use super::logical::logical_attributes;
+use super::number::{self, write_double, write_value};
 use super::schema::{Field, PRIMITIVES, Schema, Type, TypeId, qualified, split_name, split_within};
+use crate::document::jackson::{self, Member, write_comma, write_key, write_string};
 use crate::document::{Document, Json, Shape, Style};
 use crate::limits::MAX_JSON_DEPTH;
 
@@ -244,9 +243,9 @@ impl<'a> Printer<'a> {
         let start = self.text.len();
         write_key("default", &mut self.text);
         let is_float = matches!(self.schema.types[field.id], Type::Float);
-        match (jackson::quoted_default(self.schema, field), self.form) {
+        match (number::quoted_default(self.schema, field), self.form) {
             (Some(number), Form::Normal) if is_float => {
-                write_double(jackson::through_float(number), &mut self.text);
+                write_double(number::through_float(number), &mut self.text);
             }
             (Some(number), _) => write_double(number, &mut self.text),
             (None, Form::Normal) => {
@@ -268,14 +267,14 @@ impl<'a> Printer<'a> {
         };
         let text = &mut self.text;
         match (&schema.types[schema.resolved(id)], json.shape()) {
-            (_, Shape::Number) if jackson::is_integer(json) && json.integer::<i64>().is_none() => {
+            (_, Shape::Number) if number::is_integer(json) && json.integer::<i64>().is_none() => {
                 return false;
             }
             (Type::Float, Shape::Number) => {
-                write_double(jackson::through_float(jackson::double(json)), text);
+                write_double(number::through_float(number::double(json)), text);
             }
-            (Type::Double, Shape::Number) => write_double(jackson::double(json), text),
-            (Type::Int(_) | Type::Long(_), Shape::Number) if jackson::is_integer(json) => {
+            (Type::Double, Shape::Number) => write_double(number::double(json), text),
+            (Type::Int(_) | Type::Long(_), Shape::Number) if number::is_integer(json) => {
                 write_value(json, true, text);
             }
             (Type::Bytes(..), Shape::String) => {
@@ -349,7 +348,11 @@ impl<'a> Printer<'a> {
             (namespace, name) => format!("{namespace}.{name}"),
         });
         self.aliases(Vec::from_iter(aliases), |alias| {
-            if is_identity { alias } else { relative(split_name(&alias), printed_namespace) }
+            if is_identity {
+                alias
+            } else {
+                relative(split_within(&alias, printed_namespace), printed_namespace)
+            }
         });
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::jackson::{integer, is_integer, quoted_default};
+use super::number::{integer, is_integer, quoted_default};
 use super::print::conflicting_definition;
 use super::schema::{Field, PRIMITIVES, Schema, Type, TypeId, attribute, split_name, strings};
 use crate::document::{Json, Shape};

@@ -1,9 +1,7 @@
 //! The text of a JSON Schema as Confluent's registry reads and prints it, with the library Jackson.
 //! The printed text decides the id and the GUID of a schema, so each byte must be the same.
 
-use std::collections::BTreeMap;
-
-use crate::document::{Json, Shape, Style, write_list};
+use crate::document::{Json, Style, jackson};
 
 /// The words for numbers that JSON lacks, and the strings that Jackson prints for them.
 const NON_FINITE: [(&str, &str); 6] = [
@@ -57,54 +55,11 @@ fn string_length(text: &str) -> usize {
 /// The schema without spaces. A repeated name keeps its first position and its last value.
 pub fn print(json: Json, style: Style) -> String {
     let mut text = String::new();
-    write(json, style, &mut text);
+    let write_number = |number: Json, text: &mut String| {
+        text.push_str(big_decimal(number.raw()).as_deref().unwrap_or(number.raw()));
+    };
+    jackson::write(json, style != Style::Compact, write_number, &mut text);
     text
-}
-
-fn write(json: Json, style: Style, text: &mut String) {
-    match json.shape() {
-        Shape::Object => {
-            let mut by_name = BTreeMap::new();
-            for (key, value) in json.members() {
-                by_name.entry(key.text()).or_insert((key.index, value)).1 = value;
-            }
-            let mut members = Vec::from_iter(by_name);
-            if style == Style::Compact {
-                members.sort_by_key(|(_, (position, _))| *position);
-            } else {
-                members.sort_by(|left, right| left.0.encode_utf16().cmp(right.0.encode_utf16()));
-            }
-            text.push('{');
-            for (position, (name, (_, value))) in members.into_iter().enumerate() {
-                text.extend((position > 0).then_some(','));
-                write_string(&name, text);
-                text.push(':');
-                write(value, style, text);
-            }
-            text.push('}');
-        }
-        Shape::Array => write_list(json, text, &|child, text| write(child, style, text)),
-        Shape::String => write_string(&json.text(), text),
-        Shape::Number => text.push_str(big_decimal(json.raw()).as_deref().unwrap_or(json.raw())),
-        Shape::Null | Shape::Boolean => text.push_str(json.raw()),
-    }
-}
-
-fn write_string(string: &str, text: &mut String) {
-    text.push('"');
-    for char in string.chars() {
-        match char {
-            '"' | '\\' => text.extend(['\\', char]),
-            '\u{8}' => text.push_str("\\b"),
-            '\t' => text.push_str("\\t"),
-            '\n' => text.push_str("\\n"),
-            '\u{c}' => text.push_str("\\f"),
-            '\r' => text.push_str("\\r"),
-            ..' ' => text.extend([format!("\\u{:04X}", u32::from(char))]),
-            _ => text.push(char),
-        }
-    }
-    text.push('"');
 }
 
 /// A number as Java's `BigDecimal` prints it, such as `1E+2` for `1e2`. `None` if the exponent is too large for Java.
