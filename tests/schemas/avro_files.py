@@ -80,7 +80,7 @@ class Schemas:
         if self.chance(0.1):
             field["order"] = self.dice.choice(["ascending", "Ascending", "DESCENDING", "ignore"])
         if self.chance(0.1):
-            field["aliases"] = self.dice.choices("fuvwxyz", k=self.dice.randrange(3))
+            field["aliases"] = self.dice.choices("uvwxyz", k=self.dice.randrange(3))
         return field
 
     def any_default(self, schema: Any) -> Any:
