@@ -56,7 +56,8 @@ fn string_length(text: &str) -> usize {
 pub fn print(json: Json, style: Style) -> String {
     let mut text = String::new();
     let write_number = |number: Json, text: &mut String| {
-        text.push_str(big_decimal(number.raw()).as_deref().unwrap_or(number.raw()));
+        let written = number.raw();
+        text.push_str(big_decimal(written).as_deref().unwrap_or(written));
     };
     jackson::write(json, style != Style::Compact, write_number, &mut text);
     text
