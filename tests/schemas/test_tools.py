@@ -102,6 +102,27 @@ def test_produce_takes_a_subject_and_a_message(registry: Registry) -> None:
     assert registry.read("named", "protobuf") == [{"b": True}, None]
 
 
+def test_the_option_version_names_a_version_of_the_schema(registry: Registry) -> None:
+    for schema in ("int", "long"):
+        registry.register("AVRO", schema, "versioned")
+    for option in ("--version 1", "--version=1", "--schema-version 1"):
+        assert registry.command(f"schemas get versioned {option}") == '"int"\n'
+    assert registry.command("schemas delete versioned --version").startswith("millrace-schemas-delete ")
+    assert "takes no value" in registry.command("schemas list versioned --version 1", status=1)
+    registry.command("schemas delete versioned --version 1")
+    assert registry.command("schemas list versioned") == "2\n"
+
+
+def test_an_invalid_schema_gets_the_format_that_was_assumed(registry: Registry, tmp_path: Path) -> None:
+    file = tmp_path / "order.json"
+    file.write_text(json.dumps(ORDER))
+    for verb in ("check", "register"):
+        refusal = registry.command(f"schemas {verb} assumed {file}", status=1)
+        assert "read as JSON Schema, because the file ends with .json" in refusal and "--type avro" in refusal
+        assert "--type" not in registry.command(f"schemas {verb} assumed {file} --type json", status=1)
+        registry.command(f"schemas {verb} assumed {file} --type avro")
+
+
 def test_a_cached_schema_is_not_shown_to_another_user(tmp_path: Path) -> None:
     plain, login, controller, port = (free_port() for _ in range(4))
     listeners = f"OPEN://127.0.0.1:{plain},LOGIN://127.0.0.1:{login}"

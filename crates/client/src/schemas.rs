@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_decode::{DecodeError, Definition, Misfit, Notation, SchemaId, SchemaType, Sources};
+use millrace_decode::{DecodeError, Definition, JsonStyle, Misfit, SchemaId, SchemaType, Sources};
 use millrace_host::Mutex;
 use millrace_model::BoundedCache;
 use serde_json::{Value, json};
@@ -237,7 +237,7 @@ impl Schemas<'_> {
         &self,
         record: &ConsumerRecord,
         part: RecordPart,
-        notation: Notation,
+        style: JsonStyle,
     ) -> Result<Option<String>, SchemaFailure> {
         let bytes = if part == RecordPart::Key { &record.key } else { &record.value };
         let header = part.schema_header(record).and_then(|(_, value)| value.as_deref());
@@ -246,7 +246,7 @@ impl Schemas<'_> {
         let schema = self.find(&part.subject(&record.topic), SchemaChoice::Id(id)).await;
         // A long integer, such as a timestamp, begins like the id of a schema.
         let may_be_integer = part == RecordPart::Key && bytes.len() == size_of::<i64>();
-        match schema.and_then(|schema| Ok(schema.definition.to_json(header, bytes, notation)?)) {
+        match schema.and_then(|schema| Ok(schema.definition.to_json(header, bytes, style)?)) {
             Err(why) if may_be_integer && why.is_of_record() => Ok(None),
             json => json.map(Some),
         }

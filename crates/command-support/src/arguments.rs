@@ -1,8 +1,9 @@
 //! Reads command lines as leniently as Kafka's tools do: an option may be cut short or have one
 //! dash, and its value may begin with a dash.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command};
 
 use crate::failure::Failure;
@@ -10,8 +11,32 @@ use crate::failure::Failure;
 /// Reads `arguments`, of which the first names the program.
 pub fn parse(grammar: Command, mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = lenient(grammar);
-    double_single_dashes(&grammar, &mut arguments);
-    grammar.try_get_matches_from(arguments)
+    spell_out(&grammar, &mut arguments);
+    grammar.try_get_matches_from(&arguments).map_err(|error| {
+        let is_version = error.kind() == ErrorKind::DisplayVersion;
+        let with_value = arguments.windows(2).find(|pair| is_version_flag(&pair[0]) && is_value(&pair[1]));
+        match with_value.filter(|_| is_version) {
+            Some([flag, value]) => {
+                let sentence = format!(
+                    "{} prints the version of Millrace and takes no value, but '{}' follows it. Nothing was done; --help lists the options.\n",
+                    flag.display(), value.display()
+                );
+                clap::Error::raw(ErrorKind::TooManyValues, sentence)
+            }
+            _ => error,
+        }
+    })
+}
+
+/// Whether a word is `--version`, its beginning, or its letter.
+fn is_version_flag(word: &OsStr) -> bool {
+    let is_beginning = |text: &str| text.starts_with("--v") && "--version".starts_with(text);
+    word == "-V" || word == "-v" || word.to_str().is_some_and(is_beginning)
+}
+
+/// Whether a word is no option. A negative number is a value.
+fn is_value(word: &OsStr) -> bool {
+    !matches!(word.as_encoded_bytes(), [b'-', second, ..] if !second.is_ascii_digit())
 }
 
 /// Prints help, the version or a mistake. A mistake ends with 1, as in Kafka's tools.
@@ -55,9 +80,10 @@ fn is_named(option: &Arg, name: &str) -> bool {
         || option.get_all_aliases().is_some_and(|all| all.contains(&name))
 }
 
-/// Turns `-topic` into `--topic`.
-fn double_single_dashes(mut command: &Command, arguments: &mut [OsString]) {
-    let mut arguments = arguments.iter_mut().skip(1);
+/// Turns `-topic` into `--topic`, and `--version N` into `--schema-version N` where a command has
+/// that option. An alias would hide the plain `--version`.
+fn spell_out(mut command: &Command, arguments: &mut [OsString]) {
+    let mut arguments = arguments.iter_mut().skip(1).peekable();
     while let Some(word) = arguments.next() {
         let Some(text) = word.to_str().filter(|text| text.starts_with('-')) else {
             command = command.find_subcommand(&*word).unwrap_or(command);
@@ -65,11 +91,15 @@ fn double_single_dashes(mut command: &Command, arguments: &mut [OsString]) {
         };
         let bare = text.trim_start_matches('-');
         let name = bare.split_once('=').map_or(bare, |(name, _)| name);
-        if let Some(option) = command.get_arguments().find(|option| is_named(option, name)) {
+        let has_value = name != bare || arguments.peek().is_some_and(|next| is_value(next));
+        let find = |name: &str| command.get_arguments().find(|option| is_named(option, name));
+        let of_schema = (name == "version" && has_value).then(|| find("schema-version")).flatten();
+        if let Some(option) = of_schema.or_else(|| find(name)) {
             if name == bare && takes_next_word(option) {
                 arguments.next();
             }
-            *word = format!("--{bare}").into();
+            let start = if of_schema.is_some() { "--schema-" } else { "--" };
+            *word = format!("{start}{bare}").into();
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Avro's binary encoding as JSON. In the plain notation, a union shows the value of its branch,
-//! bytes are Base64, and logical types are written as people write them.
+//! Avro's binary encoding as JSON. In the plain notation, a union shows the value of its branch
+//! and names the branch only where that is in doubt, bytes are Base64, and logical types are written
+//! as people write them.
 //!
 //! Each value writes at least one byte of text. So the limit of the text also ends an array that
 //! claims billions of nulls.
@@ -27,16 +28,16 @@ use crate::input::Input;
 use crate::notation::{self, NANOS_PER_SECOND};
 use crate::output::{Decoded, Format, Output};
 use crate::source::Notation;
+use crate::steps::Steps;
 
 /// Decodes what follows the registry's header.
 pub fn decode(
     schema: &Schema,
     body: &[u8],
     notation: Notation,
-    max_bytes: usize,
+    output: Output,
 ) -> Result<Decoded, DecodeError> {
-    let mut decoder =
-        Decoder { schema, notation, input: Input(body), output: Output::new(max_bytes) };
+    let mut decoder = Decoder { schema, notation, input: Input(body), output, steps_taken: 0 };
     let outcome = decoder.whole();
     decoder.output.finish(Format::Avro, outcome)
 }
@@ -55,6 +56,8 @@ struct Decoder<'a> {
     schema: &'a Schema,
     input: Input<'a>,
     output: Output,
+    /// The work of all checks whether a branch is in doubt.
+    steps_taken: u64,
 }
 
 impl Decoder<'_> {
@@ -69,7 +72,7 @@ impl Decoder<'_> {
     }
 
     fn value(&mut self, id: TypeId, depth: usize) -> DecodeResult {
-        let Decoder { schema, notation, input, output } = self;
+        let Decoder { schema, notation, input, output, .. } = self;
         match &schema.types[id] {
             Type::Null => output.push("null"),
             Type::Boolean => output.display(&(input.array()? != [0])),
@@ -89,16 +92,7 @@ impl Decoder<'_> {
                 write_bytes(output, bytes, *meaning, *notation)
             }
             Type::Named(definition) => self.value(*definition, depth),
-            Type::Union(branches) => {
-                let branch = *input.choice(branches)?;
-                if *notation == Notation::Plain || matches!(schema.types[branch], Type::Null) {
-                    return self.value(branch, deeper(depth)?);
-                }
-                output.push("{")?;
-                output.key(schema.name(branch).as_bytes())?;
-                self.value(branch, deeper(depth)?)?;
-                self.output.push("}")
-            }
+            Type::Union(branches) => self.union(branches, depth),
             Type::Record(fields) => {
                 output.push("{")?;
                 for field in fields {
@@ -116,6 +110,32 @@ impl Decoder<'_> {
                 decoder.value(*values, deeper(depth)?)
             }),
         }
+    }
+
+    fn union(&mut self, branches: &[TypeId], depth: usize) -> DecodeResult {
+        let position = Input(self.input.0).signed()? as usize;
+        let branch = *self.input.choice(branches)?;
+        let name = self.schema.name(branch);
+        let start = self.output.text().len();
+        let is_null = matches!(self.schema.types[branch], Type::Null);
+        self.value(branch, deeper(depth)?)?;
+        let needs_name = match self.notation {
+            Notation::Standard => !is_null,
+            // A whole key or value that is printed as `null` looks like a missing one.
+            Notation::Plain if is_null => start == 0,
+            Notation::Plain => self.is_in_doubt(branches, position, start),
+        };
+        if needs_name { self.output.wrap(start, name) } else { Ok(()) }
+    }
+
+    /// The checks of a record together may take the steps that encoding its text may take.
+    fn is_in_doubt(&mut self, branches: &[TypeId], position: usize, start: usize) -> bool {
+        let text = self.output.text();
+        let allowed = Steps::to_encode(text.len()).0.saturating_sub(self.steps_taken);
+        let steps = &mut Steps(allowed);
+        let verdict = encode::is_in_doubt(self.schema, branches, position, &text[start..], steps);
+        self.steps_taken += allowed - steps.0;
+        verdict
     }
 
     fn blocks(

@@ -5,12 +5,14 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::document::{Document, Style, Wrong};
+use crate::document::{Document, Json, Shape, Style, Wrong};
 use crate::error::{DecodeError, Misfit, SchemaError};
 use crate::input::Input;
 use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES};
+use crate::notation::read::has_lone_surrogate;
+use crate::output::Output;
 use crate::registry::{Sources, split_header, split_record_header};
-use crate::source::{Checks, Notation, Referenced, total_bytes};
+use crate::source::{Checks, JsonStyle, Notation, Referenced, total_bytes};
 use crate::steps::Steps;
 use crate::{avro, json_schema, protobuf};
 
@@ -284,10 +286,11 @@ impl Definition {
         Ok(bytes)
     }
 
-    /// The key or value for a JSON text, beginning with what [`Definition::prefix`] returned.
+    /// The key or value for a JSON text, beginning with what [`Definition::prefix`] returned. In the
+    /// plain notation, a member `@type` chooses another Protobuf message than the one in `prefix`.
     ///
     /// # Errors
-    /// If the text is no JSON, or does not fit the schema.
+    /// If the text is no JSON, does not fit the schema, or fits it in several ways.
     pub fn encode(
         &self,
         prefix: &[u8],
@@ -298,17 +301,32 @@ impl Definition {
             Document::of_record(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json))?;
         let json = document.root();
         let mut bytes = prefix.to_vec();
+        if notation == Notation::Plain
+            && self.kind() != SchemaType::Json
+            && has_lone_surrogate(json.raw())
+        {
+            return Err(invalid_string(&document));
+        }
         match &self.types {
             Types::Avro(schema) => avro::encode(schema, json, notation, &mut bytes)?,
             Types::Protobuf(schema) => {
-                bytes.extend(protobuf::encode(schema, message(schema, None, prefix)?.0, json)?);
+                let chosen = message(schema, None, prefix)?.0;
+                match protobuf::named_message(schema, json).filter(|_| notation == Notation::Plain)
+                {
+                    Some((named, indexes)) => {
+                        bytes.truncate(prefix.len() - split(None, prefix)?.1.len());
+                        bytes.extend(indexes);
+                        bytes.extend(protobuf::encode_named(schema, named, json)?);
+                    }
+                    None => bytes.extend(protobuf::encode(schema, chosen, json)?),
+                }
             }
             Types::Json(schema) => {
                 // What cannot be checked is left to the topic, which may not validate at all.
                 if let Err(wrong @ Wrong::Value(..)) = json_schema::validate(schema, json) {
                     return Err(wrong.into());
                 }
-                bytes.extend(json.print(Style::Compact).as_bytes());
+                bytes.extend(one_line(json).as_bytes());
             }
         }
         Ok(bytes)
@@ -322,18 +340,19 @@ impl Definition {
         &self,
         header: Option<&[u8]>,
         bytes: &[u8],
-        notation: Notation,
+        style: impl Into<JsonStyle>,
     ) -> Result<String, Misfit> {
-        let (indexes, body) = split(header, bytes)?;
-        let decoded = match (&self.types, indexes) {
-            (Types::Avro(schema), _) => avro::decode(schema, body, notation, MAX_OUTPUT_BYTES),
-            (Types::Protobuf(schema), None) => protobuf::decode(schema, body, MAX_OUTPUT_BYTES),
-            (Types::Protobuf(schema), Some(indexes)) => {
-                protobuf::decode_apart(schema, indexes, body, MAX_OUTPUT_BYTES)
+        let style @ JsonStyle { notation, .. } = style.into();
+        let (_, body) = split(header, bytes)?;
+        let decoded = match &self.types {
+            Types::Avro(schema) => {
+                avro::decode(schema, body, notation, Output::for_record(notation))
             }
-            (Types::Json(_), _) => {
-                return Ok(Document::of_record(body)?.root().print(Style::Compact));
+            Types::Protobuf(schema) => {
+                let (message, body) = message(schema, header, bytes)?;
+                protobuf::to_json(schema, message, body, style)
             }
+            Types::Json(_) => return Ok(one_line(Document::of_record(body)?.root())),
         };
         match decoded {
             Ok(decoded) if decoded.truncated => {
@@ -365,6 +384,22 @@ fn distinct<'a>(references: &[Referenced<'a>]) -> Result<Vec<Referenced<'a>>, Sc
         }
     }
     Ok(kept)
+}
+
+/// The JSON without spaces. A text with half a surrogate pair keeps its spelling, which printing would change.
+fn one_line(json: Json) -> String {
+    if has_lone_surrogate(json.raw()) {
+        return json.raw().replace(['\t', '\r', '\n'], " ");
+    }
+    json.print(Style::Compact)
+}
+
+/// The error for the first string that has half a surrogate pair.
+fn invalid_string(document: &Document) -> Misfit {
+    let mut values = (0..document.root().size()).map(|index| document.at(index));
+    let string = values.find(|value| value.is(Shape::String) && has_lone_surrogate(value.raw()));
+    let why = "the string is not valid Unicode; an escape such as \\udcff stands for a byte that is not UTF-8";
+    Misfit::at(&string.map(Json::path).unwrap_or_default(), why)
 }
 
 /// What follows the id in the header, if the header has it, and the bytes without an id.

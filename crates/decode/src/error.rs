@@ -80,10 +80,22 @@ impl From<SchemaError> for DecodeError {
 #[error("{0}")]
 pub struct Misfit(pub String);
 
+const AMBIGUOUS: &str = "the value is ambiguous: ";
+
 impl Misfit {
     pub(crate) fn at(path: &str, why: &str) -> Misfit {
         let path = if path.is_empty() { "/" } else { path };
         Misfit(format!("at {}: {}", shortened(path), shortened(why)))
+    }
+
+    /// The JSON at `path` has several meanings.
+    pub(crate) fn ambiguous(path: &str, why: &str) -> Misfit {
+        Misfit::at(path, &format!("{AMBIGUOUS}{why}"))
+    }
+
+    /// Whether the JSON was refused because it fits the schema in several ways.
+    pub fn is_ambiguous(&self) -> bool {
+        self.0.contains(AMBIGUOUS)
     }
 
     /// The end of a walk over bytes. `fields` were open then, the innermost first.

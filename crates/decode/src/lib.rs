@@ -39,7 +39,7 @@ pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
 pub use protobuf::is_built_in_import;
 pub use registry::{Reference, Schema, SchemaId, Sources, encrypts, raw_protobuf, schema_id};
-pub use source::{Notation, Referenced};
+pub use source::{JsonStyle, Notation, Referenced};
 
 /// Shows bytes as the first that fits: a JSON object or array, text, Protobuf without a schema,
 /// binary. The text has at most `max_bytes`.

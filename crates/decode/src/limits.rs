@@ -19,6 +19,9 @@ pub(crate) const MAX_DEPTH: usize = 100;
 /// The fields of a Protobuf record, nested ones included. Fields are sorted in memory.
 pub(crate) const MAX_FIELDS: usize = 1 << 19;
 
+/// The fields that are examined for default values in one Protobuf record. Some print no text.
+pub(crate) const MAX_EXAMINED_FIELDS: u64 = 1 << 24;
+
 /// The size of a coordinator's key or value that is shown. Its tree takes many times as much memory.
 pub(crate) const MAX_COORDINATOR_BYTES: usize = 1 << 20;
 

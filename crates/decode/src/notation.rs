@@ -86,3 +86,15 @@ pub fn uuid(number: u128) -> String {
     let hex = format!("{number:032x}");
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
+
+/// `userName`, from the path `user_name` of a Protobuf `FieldMask`.
+pub fn field_path(path: &str) -> Option<String> {
+    let mut text = String::new();
+    let mut chars = path.chars();
+    while let Some(char) = chars.next() {
+        text.push(if char == '_' { chars.next()?.to_ascii_uppercase() } else { char });
+    }
+    let is_name = |char: char| char.is_ascii_alphanumeric() || char == '.';
+    (!text.is_empty() && text.chars().all(is_name) && read::field_path(&text) == path)
+        .then_some(text)
+}

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::error::{DecodeError, DecodeResult, Stop};
 use crate::limits::MAX_OUTPUT_BYTES;
+use crate::source::Notation;
 
 /// The format in which bytes are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,11 +66,31 @@ pub struct Decoded {
 pub struct Output {
     text: String,
     max_bytes: usize,
+    /// Whether the text may be written back as a record, and so must not hide anything.
+    pub is_exact: bool,
 }
 
 impl Output {
     pub fn new(max_bytes: usize) -> Output {
-        Output { text: String::new(), max_bytes: max_bytes.min(MAX_OUTPUT_BYTES) }
+        Output { text: String::new(), max_bytes: max_bytes.min(MAX_OUTPUT_BYTES), is_exact: false }
+    }
+
+    /// For a whole record. The plain notation is exact.
+    pub fn for_record(notation: Notation) -> Output {
+        Output { is_exact: notation == Notation::Plain, ..Output::new(MAX_OUTPUT_BYTES) }
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Makes the value that begins at `start` the only member of an object.
+    pub fn wrap(&mut self, start: usize, name: &str) -> DecodeResult {
+        let value = self.text.split_off(start);
+        self.push("{")?;
+        self.key(name.as_bytes())?;
+        self.push(&value)?;
+        self.push("}")
     }
 
     pub fn into_decoded(self, format: Format, truncated: bool) -> Decoded {
@@ -111,10 +132,22 @@ impl Output {
         self.push(":")
     }
 
-    /// A string. U+FFFD stands for invalid UTF-8.
+    /// A string. U+FFFD stands for invalid UTF-8. An exact text has `\udcff` for the invalid byte
+    /// `ff` instead, which no valid string contains, so the encoders can refuse it.
     pub fn string(&mut self, bytes: &[u8]) -> DecodeResult {
-        let text = String::from_utf8_lossy(self.visible(bytes));
-        self.display(&serde_json::Value::from(text))
+        let bytes = self.visible(bytes);
+        if !self.is_exact || str::from_utf8(bytes).is_ok() {
+            return self.display(&serde_json::Value::from(String::from_utf8_lossy(bytes)));
+        }
+        self.push("\"")?;
+        for chunk in bytes.utf8_chunks() {
+            let valid = serde_json::Value::from(chunk.valid()).to_string();
+            self.push(&valid[1..valid.len() - 1])?;
+            for byte in chunk.invalid() {
+                self.display(&format_args!("\\udc{byte:02x}"))?;
+            }
+        }
+        self.push("\"")
     }
 
     /// As much of a text as fits, and one character more, so that the cut is noticed.

@@ -21,10 +21,10 @@ mod wire;
 
 pub use self::built_in::is_built_in_import;
 pub use self::compatible::cannot_read;
-pub use self::encode::encode;
+pub use self::encode::{encode, encode_named};
 pub use self::file::{File, Given};
 use self::message::Decoder;
-pub use self::message::may_be_message;
+pub use self::message::{may_be_message, named_message, to_json};
 pub use self::schema::{Message, Schema};
 pub use self::validate::validate;
 use crate::error::{DecodeError, DecodeResult, Misfit, Stop, shortened};

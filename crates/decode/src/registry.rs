@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::error::DecodeError;
 use crate::limits::{MAX_ANSWER_BYTES, MAX_REFERENCES};
-use crate::output::Decoded;
+use crate::output::{Decoded, Output};
 use crate::source::{Notation, Referenced, total_bytes};
 use crate::{avro, notation, plain, protobuf};
 
@@ -235,7 +235,9 @@ impl Schema {
     pub fn decode(&self, bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
         let (_, body) = split_header(bytes).ok_or(DecodeError::Bytes("they name no schema"))?;
         match &self.types {
-            Types::Avro(schema) => avro::decode(schema, body, Notation::Plain, max_bytes),
+            Types::Avro(schema) => {
+                avro::decode(schema, body, Notation::Plain, Output::new(max_bytes))
+            }
             Types::Protobuf(schema) => protobuf::decode(schema, body, max_bytes),
             Types::Json => plain::json(body, max_bytes),
         }
@@ -256,7 +258,9 @@ impl Schema {
             return self.decode(bytes, max_bytes);
         };
         match &self.types {
-            Types::Avro(schema) => avro::decode(schema, bytes, Notation::Plain, max_bytes),
+            Types::Avro(schema) => {
+                avro::decode(schema, bytes, Notation::Plain, Output::new(max_bytes))
+            }
             Types::Protobuf(schema) => protobuf::decode_apart(schema, indexes, bytes, max_bytes),
             Types::Json => plain::json(bytes, max_bytes),
         }

@@ -31,12 +31,32 @@ pub enum Checks {
     Forgiving,
 }
 
-/// How a record is written as JSON. Only Avro has two ways.
+/// How a record is written as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notation {
-    /// For people: a union is the value of its branch, bytes are Base64, and times are text.
+    /// For people, and for `consume` and `produce`. In Avro, a union names its branch only where that
+    /// is in doubt, bytes are Base64, and times are text. Ambiguous JSON is refused.
     Plain,
-    /// The JSON encoding of Avro's specification, which the REST proxy uses: a union is an object
+    /// For the REST proxy. Avro has the JSON encoding of its specification: a union is an object
     /// that names its branch, bytes are characters, and logical types have no effect.
     Standard,
+}
+
+/// How a record is printed as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JsonStyle {
+    /// The notation in which the JSON can be written back.
+    pub notation: Notation,
+    /// Protobuf follows its JSON mapping strictly: fields have their JSON names, and Confluent's
+    /// `Decimal` is an ordinary message. The standard notation then also prints default values and
+    /// omits unknown fields, as Confluent's REST proxy does.
+    pub has_json_names: bool,
+    /// In the plain notation, every Protobuf record names its message in `@type`.
+    pub names_every_message: bool,
+}
+
+impl From<Notation> for JsonStyle {
+    fn from(notation: Notation) -> JsonStyle {
+        JsonStyle { notation, has_json_names: false, names_every_message: false }
+    }
 }

@@ -6,6 +6,7 @@ mod definitions;
 mod limits;
 mod protobuf_texts;
 mod records;
+mod round_trip;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_decode::{Notation, SchemaType};
+use millrace_decode::{Misfit, Notation, SchemaType};
 use millrace_model::set_of;
 use serde_json::Value;
 
@@ -44,6 +44,13 @@ impl KeySchemas {
     /// The key `text` in each version that it fits.
     pub fn encode(&self, text: &str) -> Vec<EncodedKey> {
         Vec::from_iter(set_of(self.0.iter().flat_map(|schema| encode_text(schema, text))))
+    }
+
+    /// Why the key `text` has several meanings, if it has them in any version.
+    pub fn ambiguity(&self, text: &str) -> Option<Misfit> {
+        let quoted = Value::from(text).to_string();
+        let mut misfits = self.0.iter().filter(|schema| encode_text(schema, text).is_empty());
+        misfits.find_map(|schema| ambiguity(schema, text).or_else(|| ambiguity(schema, &quoted)))
     }
 
     /// The versions that the key `text` does not fit.
@@ -119,7 +126,19 @@ impl Schemas<'_> {
 /// Like [`encode`], for a text that may be a string without its quotes.
 fn encode_text(schema: &RegisteredSchema, text: &str) -> Vec<EncodedKey> {
     let keys = encode(schema, text);
-    if keys.is_empty() { encode(schema, &Value::from(text).to_string()) } else { keys }
+    // The key 5 of a union of int, long and string is one of the numbers, and never the string "5".
+    if keys.is_empty() && ambiguity(schema, text).is_none() {
+        encode(schema, &Value::from(text).to_string())
+    } else {
+        keys
+    }
+}
+
+/// The error for `json` if it fits several branches of a union.
+fn ambiguity(schema: &RegisteredSchema, json: &str) -> Option<Misfit> {
+    let encoded =
+        schema.definition.encode(&schema.prefix(None).ok()?, json.as_bytes(), Notation::Plain);
+    encoded.err().filter(Misfit::is_ambiguous)
 }
 
 /// All ways in which serializers write `json` with this schema; none if it does not fit.
@@ -134,7 +153,9 @@ fn encode(schema: &RegisteredSchema, json: &str) -> Vec<EncodedKey> {
         let Ok(whole) = definition.encode(&prefix, json.as_bytes(), Notation::Plain) else {
             continue;
         };
-        let mut bodies = vec![whole[prefix.len()..].to_vec()];
+        // The text may name another Protobuf message.
+        let Some(body) = whole.strip_prefix(prefix.as_slice()) else { continue };
+        let mut bodies = vec![body.to_vec()];
         if definition.kind() == SchemaType::Json {
             bodies.push(as_python_writes(&String::from_utf8_lossy(&bodies[0])).into_bytes());
         }

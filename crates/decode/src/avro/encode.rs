@@ -1,7 +1,15 @@
 //! Writes JSON in Avro's binary encoding. A missing field gets its default.
 
-use super::schema::{BytesMeaning, Field, IntegerMeaning, Schema, Type, TypeId, split_name};
+mod union;
+
+use std::str::FromStr;
+
+use self::union::Ambiguity;
+pub use self::union::is_in_doubt;
+use super::jackson::parse_double;
+use super::schema::{BytesMeaning, Field, IntegerMeaning, Schema, Type, TypeId};
 use crate::document::{Json, Shape, Wrong};
+use crate::error::Misfit;
 use crate::input::write_signed;
 use crate::limits::{MAX_DECIMAL_BYTES, MAX_DEPTH};
 use crate::notation::{NANOS_PER_SECOND, read};
@@ -16,9 +24,9 @@ pub fn encode<'a>(
     json: Json<'a>,
     notation: Notation,
     bytes: &mut Vec<u8>,
-) -> Outcome<'a> {
+) -> Result<(), Misfit> {
     let steps = &mut Steps::to_encode(json.raw().len());
-    let mut encoder = Encoder { schema, notation: Some(notation), steps, bytes };
+    let mut encoder = Encoder::new(schema, Some(notation), steps, bytes);
     // The registry's serializers write a value that is only bytes without its length.
     if let Type::Bytes(None, meaning) = schema.types[schema.root] {
         let contents = encoder.contents(json, None, meaning);
@@ -26,7 +34,8 @@ pub fn encode<'a>(
         bytes.extend(contents);
         return Ok(());
     }
-    encoder.value(schema.root, json, 0)
+    encoder.value(schema.root, json, 0)?;
+    encoder.ambiguity.map_or(Ok(()), |ambiguity| Err(ambiguity.into()))
 }
 
 struct Encoder<'a, 'b> {
@@ -35,9 +44,22 @@ struct Encoder<'a, 'b> {
     notation: Option<Notation>,
     steps: &'b mut Steps,
     bytes: &'b mut Vec<u8>,
+    /// Set when only the verdict counts, because defaults can make many bytes from little text.
+    skips_defaults: bool,
+    /// Reported at the end, because the value may lie in a branch that turns out not to fit.
+    ambiguity: Option<Ambiguity<'a>>,
 }
 
-impl<'a> Encoder<'a, '_> {
+impl<'a, 'b> Encoder<'a, 'b> {
+    fn new(
+        schema: &'a Schema,
+        notation: Option<Notation>,
+        steps: &'b mut Steps,
+        bytes: &'b mut Vec<u8>,
+    ) -> Encoder<'a, 'b> {
+        Encoder { schema, notation, steps, bytes, skips_defaults: false, ambiguity: None }
+    }
+
     fn value(&mut self, id: TypeId, json: Json<'a>, depth: usize) -> Outcome<'a> {
         if depth > MAX_DEPTH {
             return Err(Wrong::Final("values nest too deeply"));
@@ -82,8 +104,8 @@ impl<'a> Encoder<'a, '_> {
                 write_signed(i32::try_from(self.integer(json, *meaning)?).ok()?.into(), self.bytes);
             }
             Type::Long(meaning) => write_signed(self.integer(json, *meaning)?, self.bytes),
-            Type::Float => self.bytes.extend(read::float::<f32>(json.raw())?.to_le_bytes()),
-            Type::Double => self.bytes.extend(read::float::<f64>(json.raw())?.to_le_bytes()),
+            Type::Float => self.bytes.extend(self.float::<f32>(json)?.to_le_bytes()),
+            Type::Double => self.bytes.extend(self.float::<f64>(json)?.to_le_bytes()),
             Type::String => write_sized(json.string()?.as_bytes(), self.bytes),
             Type::Bytes(None, meaning) => {
                 write_sized(&self.contents(json, None, *meaning)?, self.bytes)
@@ -101,80 +123,44 @@ impl<'a> Encoder<'a, '_> {
         Some(())
     }
 
+    /// Checks the names first, so that a wrong branch of a union fails before its values are read.
     fn record(&mut self, fields: &'a [Field], json: Json<'a>, depth: usize) -> Outcome<'a> {
         json.members().try_for_each(|(key, _)| self.steps.scan(key.raw()))?;
         let mut members = json.by_name();
+        let mut values = Vec::new();
         for field in fields {
-            if let Some(value) = members.remove(field.name.as_str()) {
-                self.value(field.id, value, depth)?;
+            let given = members.remove(field.name.as_str());
+            let default = || field.default.map(|place| self.schema.json(place));
+            let missing = Wrong::Value(json, "the field {} is missing", &field.name);
+            values.push((field, given.or_else(default).ok_or(missing)?, given.is_none()));
+            self.steps.take(given.is_none().into())?;
+        }
+        if let Some(unknown) = members.into_values().next().filter(|_| self.notation.is_some()) {
+            return Err(Wrong::Value(unknown, "the schema has no such field", ""));
+        }
+        for (field, value, is_default) in values {
+            if is_default && self.skips_defaults {
                 continue;
             }
-            let missing = Wrong::Value(json, "the field {} is missing", &field.name);
-            let default = self.schema.json(field.default.ok_or(missing)?);
-            let notation = self.notation.take();
-            let outcome = self.value(field.id, default, depth);
+            let notation = self.notation;
+            self.notation = notation.filter(|_| !is_default);
+            let outcome = self.value(field.id, value, depth);
             self.notation = notation;
-            outcome.map_err(|wrong| unfit_default(wrong, json, field))?;
+            outcome.map_err(
+                |wrong| if is_default { unfit_default(wrong, json, field) } else { wrong },
+            )?;
         }
-        match members.into_values().next().filter(|_| self.notation.is_some()) {
-            Some(unknown) => Err(Wrong::Value(unknown, "the schema has no such field", "")),
-            None => Ok(()),
-        }
-    }
-
-    /// Either notation may name the branch or not. Where both readings fit, its own holds.
-    fn union(
-        &mut self,
-        id: TypeId,
-        branches: &[TypeId],
-        json: Json<'a>,
-        depth: usize,
-    ) -> Outcome<'a> {
-        let schema = self.schema;
-        self.steps.take(branches.len())?;
-        let mut members = json.members().filter(|_| self.notation.is_some());
-        let only = members.next().filter(|_| members.next().is_none());
-        let mut tries = Vec::new();
-        // Floats come last, because they may round a number that another branch keeps.
-        let rank = |position: &usize| match schema.types[branches[*position]] {
-            Type::Float => 2,
-            Type::Double => 1,
-            _ => 0,
-        };
-        for turn in 0..3 {
-            let positions = (0..branches.len()).filter(|position| rank(position) == turn);
-            tries.extend(positions.map(|position| (position, json)));
-        }
-        if let Some((key, value)) = only {
-            self.steps.scan(key.raw())?;
-            let key = key.text();
-            let names = || branches.iter().map(|branch| schema.name(*branch));
-            let named = names().position(|name| name == key);
-            if let Some(named) =
-                named.or_else(|| names().position(|name| split_name(name).1 == key))
-            {
-                tries.insert(if self.is_plain() { tries.len() } else { 0 }, (named, value));
-            }
-        }
-        let start = self.bytes.len();
-        let mut furthest = (json.index, json.expected(self.wanted(id)));
-        let is_null = |branch: &TypeId| matches!(schema.types[*branch], Type::Null);
-        let is_optional = branches.len() == 2 && branches.iter().any(is_null);
-        for (position, value) in tries {
-            write_signed(position as i64, self.bytes);
-            let outcome = self.value(branches[position], value, depth);
-            let Err(wrong @ Wrong::Value(at, ..)) = outcome else { return outcome };
-            let is_meant = is_optional && !is_null(&branches[position]);
-            if at.index > furthest.0 || at.index == furthest.0 && is_meant {
-                furthest = (at.index, wrong);
-            }
-            self.bytes.truncate(start);
-        }
-        Err(furthest.1)
+        Ok(())
     }
 
     fn is_plain(&self) -> bool {
         self.notation == Some(Notation::Plain)
+    }
+
+    /// Apache Avro also reads a default that has its number in quotes, such as `"0.0"`.
+    fn float<T: FromStr + Into<f64> + Copy>(&self, json: Json) -> Option<T> {
+        let quoted = || parse_double(&json.string().filter(|_| self.notation.is_none())?);
+        read::float(json.raw()).or_else(|| read::float(&quoted()?.to_string()))
     }
 
     fn integer(&self, json: Json, meaning: IntegerMeaning) -> Option<i64> {
@@ -216,7 +202,8 @@ impl<'a> Encoder<'a, '_> {
                 let text = json.string()?;
                 let (months, rest) = text.strip_prefix('P')?.split_once('M')?;
                 let (days, rest) = rest.strip_suffix('S')?.split_once("DT")?;
-                let (seconds, nanos) = read::seconds(rest)?;
+                let (seconds, nanos) =
+                    read::seconds(rest).filter(|(_, nanos)| nanos % 1_000_000 == 0)?;
                 let millis = seconds.checked_mul(1_000)?.checked_add(nanos / 1_000_000)?;
                 let parts = [months.parse().ok()?, days.parse().ok()?, millis.try_into().ok()?];
                 bytes.extend(parts.into_iter().flat_map(u32::to_le_bytes));

@@ -120,3 +120,28 @@ pub fn float<T: std::str::FromStr + Into<f64> + Copy>(json: &str) -> Option<T> {
         _ => json.parse().ok().filter(|number: &T| (*number).into().is_finite()),
     }
 }
+
+/// Whether valid JSON has the escape of half a surrogate pair, which stands for no character.
+pub fn has_lone_surrogate(mut json: &str) -> bool {
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    while let Some(start) = json.find('\\') {
+        let escape = &json[start..];
+        let length = match unit(escape) {
+            Some(0xd800..0xdc00) if matches!(unit(&escape[6..]), Some(0xdc00..0xe000)) => 12,
+            Some(0xd800..0xe000) => return true,
+            _ => 2,
+        };
+        json = &escape[length..];
+    }
+    false
+}
+
+/// The path of a Protobuf `FieldMask`: `userName` becomes `user_name`.
+pub fn field_path(text: &str) -> String {
+    let mut path = String::new();
+    for char in text.chars() {
+        path.extend(char.is_ascii_uppercase().then_some('_'));
+        path.push(char.to_ascii_lowercase());
+    }
+    path
+}

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::encoding::WireType;
 
+use super::message::{Form, is_null_value};
 use super::schema::{Field, Kind, Message, Scalar, Schema, scalar_name};
 use super::wire::FieldOccurrence;
 use crate::document::{Json, Number, Shape, Wrong};
@@ -28,6 +29,19 @@ pub fn encode<'a>(
     json: Json<'a>,
 ) -> Outcome<'a, Vec<u8>> {
     Encoder { schema, steps: Steps::to_encode(json.raw().len()), depth: 0 }.message(message, json)
+}
+
+/// Like [`encode`], for JSON that names its message in `@type`.
+pub fn encode_named<'a>(
+    schema: &'a Schema,
+    message: &'a Message,
+    json: Json<'a>,
+) -> Outcome<'a, Vec<u8>> {
+    let mut encoder = Encoder { schema, steps: Steps::to_encode(json.raw().len()), depth: 0 };
+    match json.get("value").filter(|_| Form::of(message).is_some()) {
+        Some(value) => encoder.message(message, value),
+        None => encoder.members_beside_type(message, json),
+    }
 }
 
 struct Encoder<'a> {
@@ -50,6 +64,16 @@ impl<'a> Encoder<'a> {
         Ok(bytes)
     }
 
+    fn members_beside_type(
+        &mut self,
+        message: &'a Message,
+        json: Json<'a>,
+    ) -> Outcome<'a, Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.members(message, json, Some("@type"), &mut bytes)?;
+        Ok(bytes)
+    }
+
     fn members(
         &mut self,
         message: &'a Message,
@@ -65,10 +89,17 @@ impl<'a> Encoder<'a> {
                 message.fields.iter().find(|field| field.name == name || field.json_name == name);
             match field {
                 None if skipped == Some(&name) => {}
+                None if name.parse::<u32>().is_ok() => {
+                    let why = "{} has no field of this number, and an unknown field cannot be written from JSON";
+                    return Err(Wrong::Value(value, why, &message.full_name));
+                }
                 None => {
                     return Err(Wrong::Value(value, "{} has no such field", &message.full_name));
                 }
                 Some(field) if value.is(Shape::Null) && !self.holds_null(field) => {}
+                Some(field) if given.contains_key(&field.number) => {
+                    return Err(Wrong::Value(value, "the field {} is given twice", &field.name));
+                }
                 Some(field) if field.oneof.is_some_and(|oneof| !oneofs.insert(oneof)) => {
                     return Err(Wrong::Value(value, "another field of its oneof is set", ""));
                 }
@@ -152,9 +183,11 @@ impl<'a> Encoder<'a> {
             Kind::Scalar(scalar) => {
                 scalar_bits(scalar, json).ok_or_else(|| json.expected(scalar_name(scalar)))
             }
+            Kind::Enum(_) if json.is(Shape::Null) && is_null_value(self.schema, kind) => Ok(0),
             Kind::Enum(id) => {
                 let number = self.schema.enums[id].numbers.get(&*json.text()).copied();
-                let number = number.or_else(|| json.integer());
+                let number =
+                    number.or_else(|| Number::parse(&json.text())?.integer()?.try_into().ok());
                 Ok(number.ok_or_else(|| json.expected("one of the enum's names"))? as u64)
             }
             _ => Err(Wrong::Value(json, "no file of the schema defines this field's type", "")),

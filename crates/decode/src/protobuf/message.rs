@@ -1,6 +1,7 @@
 //! Writes the fields of a message. As in Protobuf's parsers, the last value of a field, oneof or map
 //! key holds, and the occurrences of a message are merged.
 
+mod round_trip;
 mod well_known;
 
 use std::collections::BTreeMap;
@@ -8,13 +9,17 @@ use std::slice;
 
 use prost::encoding::WireType;
 
-pub use self::well_known::Form;
+pub use self::round_trip::{named_message, to_json};
+pub use self::well_known::{Form, is_null_value};
 use super::schema::{Field, Kind, Message, Scalar, Schema};
 use super::wire::{FieldOccurrence, Splitter};
 use crate::error::{DecodeResult, Stop, deeper};
 use crate::input::{Input, zigzag};
+use crate::limits::MAX_EXAMINED_FIELDS;
 use crate::output::Output;
 use crate::plain::is_text;
+use crate::source::{JsonStyle, Notation};
+use crate::steps::Steps;
 
 /// Whether to try bytes of an unknown type as a message. Much text is a valid message by chance,
 /// but a newline at its start is more likely the tag of field 1.
@@ -26,12 +31,21 @@ pub fn may_be_message(bytes: &[u8]) -> bool {
 pub struct Decoder<'a> {
     schema: &'a Schema,
     splitter: Splitter,
+    style: JsonStyle,
+    /// Limits the search for fields whose default value is printed.
+    steps: Steps,
     pub output: Output,
 }
 
 impl<'a> Decoder<'a> {
     pub fn new(schema: &'a Schema, max_bytes: usize) -> Decoder<'a> {
-        Decoder { schema, splitter: Splitter::default(), output: Output::new(max_bytes) }
+        Decoder {
+            schema,
+            splitter: Splitter::default(),
+            style: Notation::Plain.into(),
+            steps: Steps(MAX_EXAMINED_FIELDS),
+            output: Output::new(max_bytes),
+        }
     }
 
     pub fn whole(&mut self, message: &Message, bytes: &[u8]) -> DecodeResult {
@@ -70,16 +84,30 @@ impl<'a> Decoder<'a> {
         drop_replaced(message, &mut items);
         let member = |item: &FieldOccurrence| (item.number, field_of(message, item).is_some());
         items.sort_by_key(member);
+        let prints_defaults =
+            self.style.has_json_names && self.style.notation == Notation::Standard;
+        let declared = if prints_defaults { &message.fields[..] } else { &[] };
+        self.steps.take(declared.len())?;
+        let mut defaults = declared.iter().filter(|field| has_implicit_default(field)).peekable();
         for items in items.chunk_by(|one, other| member(one) == member(other)) {
             if let Some(field) = field_of(message, &items[0]) {
-                self.output.key(field.name.as_bytes())?;
-                self.field(field.kind, field.is_repeated, items, depth)?;
-            } else {
+                while let Some(lacking) = defaults.next_if(|next| next.number < field.number) {
+                    self.member(lacking, &[], depth)?;
+                }
+                defaults.next_if(|next| next.number == field.number);
+                self.member(field, items, depth)?;
+            } else if !prints_defaults {
                 self.output.key(items[0].number.to_string().as_bytes())?;
                 self.field(Kind::Undefined, items.len() > 1, items, depth)?;
             }
         }
-        Ok(())
+        defaults.try_for_each(|lacking| self.member(lacking, &[], depth))
+    }
+
+    fn member(&mut self, field: &Field, items: &[FieldOccurrence], depth: usize) -> DecodeResult {
+        let name = if self.style.has_json_names { &field.json_name } else { &field.name };
+        self.output.key(name.as_bytes())?;
+        self.field(field.kind, field.is_repeated, items, depth)
     }
 
     /// Writes the value of the field with this number, or its default.
@@ -155,6 +183,9 @@ impl<'a> Decoder<'a> {
         match kind {
             Kind::Message(id) => self.message(&self.schema.messages[id], items, depth),
             Kind::Scalar(scalar) => write_scalar(&mut self.output, scalar, last),
+            Kind::Enum(_) if last.bits == 0 && is_null_value(self.schema, kind) => {
+                self.output.push("null")
+            }
             Kind::Enum(id) => match self.schema.enums[id].names.get(&(last.bits as i32)) {
                 Some(name) => self.output.string(name.as_bytes()),
                 None => write_scalar(&mut self.output, Scalar::Int32, last),
@@ -186,6 +217,16 @@ impl<'a> Decoder<'a> {
 /// A field with an unexpected encoding counts as unknown.
 fn field_of<'a>(message: &'a Message, item: &FieldOccurrence) -> Option<&'a Field> {
     message.field(item.number).filter(|field| field.accepts(item.wire_type))
+}
+
+/// Whether a record that lacks the field means its default value. A message, a member of a oneof
+/// and a field of proto2 are unset instead.
+fn has_implicit_default(field: &Field) -> bool {
+    let is_plain = field.is_proto3
+        && field.oneof.is_none()
+        && matches!(field.kind, Kind::Scalar(_) | Kind::Enum(_));
+    let is_extension = field.name.starts_with('[');
+    (field.is_repeated || is_plain) && !is_extension
 }
 
 /// Removes the items that another field of the same oneof follows.

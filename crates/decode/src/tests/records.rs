@@ -157,6 +157,8 @@ fn patterns_that_would_take_long_to_compile_are_named_as_unchecked() {
 fn json_becomes_avro_without_loss() {
     let table = r#""int" | 2147483648 | at /f: expected int
         "float" | 1e40 | expected float
+        "double" | "0.5" | expected double
+        {"type":"record","name":"s","fields":[{"name":"g","type":"float","default":"0.5"}]} | {} | {"g":0.5}
         ["float","long"] | 9007199254740993 | :9007199254740993}
         ["null","string"] | {"string":"a"} | {"f":"a"}
         ["null","r"] | {"f":{}} | at /f/f: the field f is missing

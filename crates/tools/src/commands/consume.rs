@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
+use millrace_client::schemas::SchemaCache;
 use millrace_client::{ClusterClient, ConsumerRecord, Wait};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::dialect;
@@ -20,6 +21,7 @@ use millrace_command_support::failure::{self, Failure};
 use millrace_command_support::output::Output;
 use millrace_command_support::properties::GivenProperties;
 use millrace_command_support::stop::Stop;
+use millrace_decode::{JsonStyle, Notation};
 
 use format::RecordFormat;
 use formatter::Formatter;
@@ -95,6 +97,12 @@ struct FormatArgs {
     /// Print keys and values that name a schema of the registry as JSON
     #[arg(long)]
     decode: bool,
+    /// With --decode, give Protobuf fields their JSON names: userName for user_name
+    #[arg(long, requires = "decode")]
+    json_names: bool,
+    /// With --decode, name the message of every Protobuf record in "@type"
+    #[arg(long, requires = "decode")]
+    name_messages: bool,
     /// Print shutdown_complete at the end
     #[arg(long, hide = true)]
     enable_systest_events: bool,
@@ -151,7 +159,12 @@ impl FormatArgs {
             properties.with_arguments(&deserializers).with_arguments(&self.property);
         let mut format =
             RecordFormat::new(&mut properties, formatter, self.output, skips_malformed)?;
-        format.schemas = self.decode.then(Default::default);
+        let style = JsonStyle {
+            notation: Notation::Plain,
+            has_json_names: self.json_names,
+            names_every_message: self.name_messages,
+        };
+        format.schemas = self.decode.then(|| (SchemaCache::default(), style));
         properties.warn_of_unused();
         Ok(format)
     }

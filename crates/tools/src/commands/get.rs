@@ -111,6 +111,10 @@ async fn add_encodings(cluster: &ClusterClient, args: &GetArgs, query: &mut KeyQ
         }
     };
     query.encodings = schemas.encode(&args.key);
+    if let Some(why) = schemas.ambiguity(&args.key) {
+        return Failure::new(format!("Cannot look the key up in topic {topic}: {why}."))
+            .with_exit_code(FAILED);
+    }
     if schemas.is_empty() || !query.encodings.is_empty() {
         return Failure::new(MISSING);
     }

@@ -170,7 +170,7 @@ async fn send_lines(
             continue;
         }
         let mut record = reader.record(&line, number)?;
-        encoders.iter().try_for_each(|encoder| encoder.encode(&mut record, number))?;
+        encoders.iter().try_for_each(|encoder| encoder.encode(reader, &mut record, number))?;
         pending.waiting.push_back(producer.send(&args.topic, record).await?);
         // A person learns of a refused record before the next prompt.
         pending.settle_down_to(if args.sync || is_typed { 0 } else { UNACKNOWLEDGED }).await?;

@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 pub(crate) use self::adopt::is_adopted;
 use crate::text_file;
 
+/// The registry's error code for a text that is no schema of its format.
+const INVALID_SCHEMA: u32 = 42201;
+
 /// Work with the schema registry.
 #[derive(Args, Debug)]
 pub struct SchemasArgs {
@@ -57,7 +60,7 @@ struct GetArgs {
     /// The subject, such as orders-value
     #[arg(required_unless_present = "id")]
     subject: Option<String>,
-    /// This version, and not the latest
+    /// This version, and not the latest; --version N means the same
     #[arg(long, value_name = "N", conflicts_with = "id")]
     schema_version: Option<u32>,
     /// The schema with this id or GUID
@@ -105,7 +108,7 @@ struct LevelArgs {
 struct DeleteArgs {
     /// The subject
     subject: String,
-    /// Only this version
+    /// Only this version; --version N means the same
     #[arg(long, value_name = "N")]
     schema_version: Option<u32>,
     /// Remove what is deleted already. Records with its ids cannot be read afterwards
@@ -160,7 +163,7 @@ async fn get(args: GetArgs, output: Output) -> Result<(), Failure> {
 
 async fn register(args: SchemaArgs, output: Output) -> Result<(), Failure> {
     let path = format!("/subjects/{}/versions?warn=true", segment(&args.subject)?);
-    let version = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
+    let version = args.post(&path).await?;
     let line = format!(
         "The schema is version {} of {}, and has the id {}.",
         version["version"], args.subject, version["id"]
@@ -173,7 +176,7 @@ async fn check(args: SchemaArgs, output: Output) -> Result<(), Failure> {
     let subject = &args.subject;
     let path =
         format!("/compatibility/subjects/{}/versions?verbose=true&warn=true", segment(subject)?);
-    let verdict = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
+    let verdict = args.post(&path).await?;
     if verdict["is_compatible"] == true {
         output.print(format!("The schema is compatible with {subject}."), &verdict);
         let versions = format!("/subjects/{}/versions?limit=1", segment(subject)?);
@@ -185,6 +188,14 @@ async fn check(args: SchemaArgs, output: Output) -> Result<(), Failure> {
     }
     output.print(format!("The schema is not compatible with {subject}:"), &verdict);
     texts(&verdict["messages"]).for_each(|message| output.line(format!("  {message}")));
+    let is_about_format = |message: String| {
+        message.to_lowercase().contains("invalid schema") || message.contains("SCHEMA_TYPE_CHANGED")
+    };
+    if let Some(note) =
+        args.format_note().filter(|_| texts(&verdict["messages"]).any(is_about_format))
+    {
+        eprintln!("{note}");
+    }
     Err(Failure::silent(1))
 }
 
@@ -217,12 +228,47 @@ async fn delete(args: DeleteArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl SchemaArgs {
-    fn body(&self) -> Result<Value, Failure> {
+    /// Sends the schema. If it is invalid, the failure says which format was assumed.
+    async fn post(&self, path: &str) -> Result<Value, Failure> {
+        ask(&self.bootstrap, "POST", path, Some(self.body()?)).await?.map_err(|error| {
+            let message = text(&error["message"]);
+            match self.format_note().filter(|_| error["error_code"] == INVALID_SCHEMA) {
+                Some(note) => Failure::new(format!("{message}\n{note}")),
+                None => Failure::new(message),
+            }
+        })
+    }
+
+    fn format(&self) -> Kind {
         let ending = self.file.extension().unwrap_or_default().to_ascii_lowercase();
-        let kind = match (self.kind, ending.to_str()) {
-            (Some(Kind::Protobuf), _) | (None, Some("proto")) => "PROTOBUF",
-            (Some(Kind::Json), _) | (None, Some("json")) => "JSON",
-            (Some(Kind::Avro) | None, _) => "AVRO",
+        match (self.kind, ending.to_str()) {
+            (Some(kind), _) => kind,
+            (None, Some("proto")) => Kind::Protobuf,
+            (None, Some("json")) => Kind::Json,
+            (None, _) => Kind::Avro,
+        }
+    }
+
+    /// Which format was assumed and why, unless `--type` has named it.
+    fn format_note(&self) -> Option<String> {
+        let (assumed, others) = match self.format() {
+            Kind::Avro => ("Avro, which is the default", "--type json or --type protobuf"),
+            Kind::Protobuf => {
+                ("Protobuf, because the file ends with .proto", "--type avro or --type json")
+            }
+            Kind::Json => {
+                ("JSON Schema, because the file ends with .json", "--type avro or --type protobuf")
+            }
+        };
+        let note = format!("The schema was read as {assumed}. For another format, add {others}.");
+        self.kind.is_none().then_some(note)
+    }
+
+    fn body(&self) -> Result<Value, Failure> {
+        let kind = match self.format() {
+            Kind::Avro => "AVRO",
+            Kind::Protobuf => "PROTOBUF",
+            Kind::Json => "JSON",
         };
         let schema = text_file::read(if self.file.as_os_str() == "-" {
             "/dev/stdin".as_ref()
@@ -246,6 +292,16 @@ async fn call(
     path: &str,
     body: Option<Value>,
 ) -> Result<Value, Failure> {
+    ask(bootstrap, method, path, body).await?.map_err(|error| Failure::new(text(&error["message"])))
+}
+
+/// Makes one call. The inner error is the body of the registry's refusal.
+async fn ask(
+    bootstrap: &Bootstrap,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Result<Result<Value, Value>, Failure> {
     let body = body.map(|body| body.to_string()).unwrap_or_default();
     let answer = bootstrap.cluster("schemas")?.call_registry(method, path, body.as_bytes()).await?;
     let json: Value = serde_json::from_slice(&answer.body)
@@ -253,7 +309,7 @@ async fn call(
     if let Some(warning) = json["warning"].as_str() {
         eprintln!("Warning: {warning}");
     }
-    if answer.status < 400 { Ok(json) } else { Err(Failure::new(text(&json["message"]))) }
+    Ok(if answer.status < 400 { Ok(json) } else { Err(json) })
 }
 
 /// An empty subject, as from a shell's unset variable, would make the path that of the whole registry.

@@ -5,15 +5,20 @@ use prost::encoding::WireType;
 use super::{Encoder, Outcome};
 use crate::document::{Json, Shape};
 use crate::notation::read;
-use crate::protobuf::message::Form;
+use crate::protobuf::message::{Form, is_null_value};
 use crate::protobuf::schema::{Field, Kind, Message};
 use crate::protobuf::wire::FieldOccurrence;
 
 impl<'a> Encoder<'a> {
     /// Whether `null` is a value of the field, and not its absence.
     pub(super) fn holds_null(&self, field: &Field) -> bool {
-        let Kind::Message(id) = field.kind else { return false };
-        !field.is_repeated && matches!(Form::of(&self.schema.messages[id]), Some(Form::Value))
+        !field.is_repeated
+            && match field.kind {
+                Kind::Message(id) => {
+                    matches!(Form::of(&self.schema.messages[id]), Some(Form::Value))
+                }
+                kind => is_null_value(self.schema, kind),
+            }
     }
 
     /// Returns false if the message has no such form, or is given as an object of its fields.
@@ -44,14 +49,19 @@ impl<'a> Encoder<'a> {
                 let wrong = json.expected("a duration like \"1.5s\"");
                 write_pair(1, read::duration(&json.text()).ok_or(wrong)?.into(), bytes);
             }
-            (Form::Decimal, Shape::String | Shape::Number) => {
-                let decimal =
-                    read::decimal(&json.text(), None).ok_or_else(|| json.expected("a decimal"))?;
-                write_sized(1, &decimal.unscaled, bytes);
-                write_pair(2, [decimal.precision as i64, decimal.scale], bytes);
+            (Form::Decimal, Shape::String | Shape::Number) => write_decimal(json, None, bytes)?,
+            (Form::Decimal, Shape::Object) => {
+                let members = json.get("decimal").zip(json.get("precision"));
+                let Some((decimal, precision)) = members.filter(|_| json.members().count() == 2)
+                else {
+                    return Ok(false);
+                };
+                write_decimal(decimal, Some(precision), bytes)?;
             }
             (Form::FieldMask, Shape::String) => {
-                json.text().split(',').for_each(|path| write_sized(1, path.as_bytes(), bytes));
+                for path in json.text().split(',') {
+                    write_sized(1, read::field_path(path).as_bytes(), bytes);
+                }
             }
             _ => return Ok(false),
         }
@@ -64,15 +74,30 @@ impl<'a> Encoder<'a> {
         let message = url.rsplit('/').next().and_then(|name| self.schema.message(name));
         let message =
             message.ok_or_else(|| named.expected("the URL of a message of the schema"))?;
-        let mut contents = Vec::new();
-        match json.get("value").filter(|_| Form::of(message).is_some()) {
-            Some(value) => contents = self.message(message, value)?,
-            None => self.members(message, json, Some("@type"), &mut contents)?,
-        }
+        let contents = match json.get("value").filter(|_| Form::is_wrapped(message)) {
+            Some(value) => self.message(message, value)?,
+            None => self.members_beside_type(message, json)?,
+        };
         write_sized(1, url.as_bytes(), bytes);
         write_sized(2, &contents, bytes);
         Ok(true)
     }
+}
+
+/// Without a `precision`, the decimal gets its count of digits, as in Java's `BigDecimal`.
+fn write_decimal<'a>(
+    json: Json<'a>,
+    precision: Option<Json<'a>>,
+    bytes: &mut Vec<u8>,
+) -> Outcome<'a> {
+    let decimal = read::decimal(&json.text(), None).ok_or_else(|| json.expected("a decimal"))?;
+    let precision = match precision {
+        Some(given) => given.integer::<u32>().ok_or_else(|| given.expected("uint32"))?.into(),
+        None => decimal.precision.max(1) as i64,
+    };
+    write_sized(1, &decimal.unscaled, bytes);
+    write_pair(2, [precision, decimal.scale], bytes);
+    Ok(())
 }
 
 /// Writes the integer fields `first` and the one after it.

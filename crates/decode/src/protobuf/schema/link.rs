@@ -1,5 +1,6 @@
 //! Builds a [`Schema`] from syntax trees.
 
+use std::collections::BTreeSet;
 use std::ptr;
 
 use super::{Enum, Field, Kind, Message, Scalar, Schema, json_name};
@@ -61,10 +62,23 @@ pub fn link<'a>(
     let mut schema = linker.schema;
     for message in &mut schema.messages {
         message.fields.sort_by_key(|field| field.number);
+        keep_names_distinct(&mut message.fields);
         message.required_fields = message.fields.iter().filter(|field| field.is_required).count();
     }
     schema.index_ambiguity = index_ambiguity(&exported.package, &exported.body);
     schema
+}
+
+/// A field goes without its JSON name if another field has that name too. So each key of an object
+/// means one field.
+fn keep_names_distinct(fields: &mut [Field]) {
+    let mut taken = BTreeSet::from_iter(fields.iter().map(|field| field.name.clone()));
+    taken.insert("@type".to_owned());
+    for field in fields {
+        if !taken.insert(field.json_name.clone()) {
+            field.json_name.clone_from(&field.name);
+        }
+    }
 }
 
 /// The first message in which a message that a field implies precedes a `message` statement.

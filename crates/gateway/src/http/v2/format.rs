@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use millrace_client::ConsumerRecord;
 use millrace_client::schemas::{RecordPart, Schemas};
-use millrace_decode::{Notation, SchemaType};
+use millrace_decode::{JsonStyle, SchemaType};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::http::compact::{REPEATED_MEMBER, Role, compact};
@@ -108,12 +108,13 @@ impl Format {
     pub async fn readable(
         self,
         schemas: &Schemas<'_>,
+        style: JsonStyle,
         records: &[ConsumerRecord],
     ) -> Result<Vec<ConsumerRecord>, Error> {
         let mut readable = Vec::new();
         let mut json_bytes = 0;
         for record in records {
-            match self.carried(schemas, record, &mut json_bytes).await {
+            match self.carried(schemas, style, record, &mut json_bytes).await {
                 Ok(record) => readable.push(record),
                 Err(error) if readable.is_empty() => return Err(error),
                 Err(_) => break,
@@ -128,6 +129,7 @@ impl Format {
     async fn carried(
         self,
         schemas: &Schemas<'_>,
+        style: JsonStyle,
         record: &ConsumerRecord,
         json_bytes: &mut usize,
     ) -> Result<ConsumerRecord, Error> {
@@ -146,7 +148,7 @@ impl Format {
             let json = match self {
                 Format::Binary => continue,
                 Format::Json => Ok(None),
-                Format::Schema(_) => schemas.to_json(record, part, Notation::Standard).await,
+                Format::Schema(_) => schemas.to_json(record, part, style).await,
             };
             match json {
                 Ok(Some(json)) => *json_bytes += bytes.insert(json.into()).len(),

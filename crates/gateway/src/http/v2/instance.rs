@@ -13,6 +13,7 @@ use millrace_client::{
     GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, Rebalance, StartPosition,
     TopicPartition,
 };
+use millrace_decode::JsonStyle;
 use millrace_host::Mutex;
 use millrace_model::{Offset, set_of};
 use regex::Regex;
@@ -246,6 +247,7 @@ impl Instance {
     pub async fn poll(
         &mut self,
         schemas: &Schemas<'_>,
+        style: JsonStyle,
         wait: Duration,
         max_bytes: usize,
     ) -> Result<Vec<ConsumerRecord>> {
@@ -299,7 +301,7 @@ impl Instance {
             }
         }
         self.forget_revoked();
-        let records = self.options.format.readable(schemas, &self.ready).await?;
+        let records = self.options.format.readable(schemas, style, &self.ready).await?;
         self.ready = self.ready.split_off(records.len());
         for record in &records {
             self.note_use(&record.topic, record.partition);

@@ -36,7 +36,9 @@ pub async fn of_instance(call: Call) -> Result<Response> {
     let (format, media_type) = form(&call, &[instance.options.format])?;
     let (wait, max_bytes) = bounds(&call, instance.options.wait)?;
     call.state.check_answer_memory(&call.caller)?;
-    let polled = Box::pin(instance.poll(&registry(&call), wait, max_bytes)).await;
+    let polled =
+        Box::pin(instance.poll(&registry(&call), call.state.settings.json_style, wait, max_bytes))
+            .await;
     let polled = Instances::unless_outdated(&call, polled)?;
     Ok(answer(&call, format, media_type, &polled))
 }
@@ -86,7 +88,8 @@ pub async fn of_partition(call: Call) -> Result<Response> {
             }
         }
     }
-    let records = format.readable(&registry(&call), &records).await?;
+    let records =
+        format.readable(&registry(&call), call.state.settings.json_style, &records).await?;
     Ok(answer(&call, format, media_type, &records))
 }
 

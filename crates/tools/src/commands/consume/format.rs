@@ -6,7 +6,7 @@ use millrace_client::{ClusterClient, ConsumerRecord};
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::properties::GivenProperties;
-use millrace_decode::Notation;
+use millrace_decode::JsonStyle;
 use serde_json::{Value, json};
 
 use super::formatter::{Formatter, coordinator_record};
@@ -35,7 +35,7 @@ pub(super) struct RecordFormat {
     /// Whether a record that is not of its type is left out; otherwise it ends the command.
     skips_malformed: bool,
     /// Present with `--decode`.
-    pub(super) schemas: Option<SchemaCache>,
+    pub(super) schemas: Option<(SchemaCache, JsonStyle)>,
 }
 
 /// The JSON of a key and a value that have a schema.
@@ -108,14 +108,14 @@ impl RecordFormat {
         record: &ConsumerRecord,
     ) -> Result<Decoded, Failure> {
         let mut texts = Texts::default();
-        let Some(cache) = &self.schemas else { return Ok(Ok(texts)) };
+        let Some((cache, style)) = &self.schemas else { return Ok(Ok(texts)) };
         let schemas = Schemas { client, cache, caller: "" };
         for (part, is_printed, data_type, text) in [
             (RecordPart::Key, self.key, self.key_type, &mut texts.key),
             (RecordPart::Value, self.value, self.value_type, &mut texts.value),
         ] {
             if (is_printed || self.output.is_json()) && data_type == DataType::Bytes {
-                *text = match schemas.to_json(record, part, Notation::Plain).await {
+                *text = match schemas.to_json(record, part, *style).await {
                     Ok(json) => json,
                     Err(why) if why.is_of_record() => {
                         return Ok(Err(format!("its {}: {why}", part.name())));

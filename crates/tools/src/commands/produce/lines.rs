@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_client::ProducerRecord;
-use millrace_command_support::failure::Failure;
+use millrace_command_support::failure::{Failure, refuse_if};
 use millrace_command_support::properties::GivenProperties;
 
 pub(super) struct LineReader {
@@ -62,6 +62,18 @@ impl LineReader {
     /// Whether a line has only spaces, and does not stand for null.
     pub(super) fn is_blank(&self, line: &[u8]) -> bool {
         line.trim_ascii().is_empty() && self.or_null(line).is_some()
+    }
+
+    /// Refuses the JSON `null` for a key or value with a schema, unless `null.marker` is set.
+    /// `consume` prints that word both for a tombstone and for a null that a schema has encoded.
+    pub(super) fn check_null(&self, json: &[u8], name: &str, number: u64) -> Result<(), Failure> {
+        let is_null = json.trim_ascii() == b"null";
+        refuse_if(
+            is_null && self.null_marker.is_none(),
+            format_args!(
+                "the {name} null on line {number} is ambiguous: it may mean a record without a {name}, or a null that the schema encodes. Mark a missing {name} with `produce --property null.marker=NULL`, and with `consume --property null.literal=NULL`"
+            ),
+        )
     }
 
     pub(super) fn record(&self, line: &[u8], number: u64) -> Result<ProducerRecord, Failure> {

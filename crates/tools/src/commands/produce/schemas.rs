@@ -6,6 +6,8 @@ use millrace_client::{ClusterClient, ProducerRecord};
 use millrace_command_support::failure::Failure;
 use millrace_decode::SchemaId;
 
+use super::lines::LineReader;
+
 #[derive(Args, Debug)]
 pub(super) struct SchemaArgs {
     /// Values are JSON, and are written with this schema of the registry: latest, a version, or id:N
@@ -32,6 +34,8 @@ pub(super) struct SchemaArgs {
 pub(super) struct Encoder {
     part: RecordPart,
     json: JsonEncoder,
+    /// What the user can do about JSON that does not fit.
+    advice: String,
 }
 
 fn choice(word: &str) -> Result<SchemaChoice, &'static str> {
@@ -42,6 +46,14 @@ fn choice(word: &str) -> Result<SchemaChoice, &'static str> {
         None => word.parse().map(SchemaChoice::Version),
     };
     choice.map_err(|_| "write latest, a version, or id:N; `millrace schemas register` takes a file")
+}
+
+/// JSON that does not fit the first message of a Protobuf file may be meant as another one.
+fn advice(messages: &[&str], chosen: Option<&str>, part: &str) -> String {
+    let ([first, _, ..], None) = (messages, chosen) else { return String::new() };
+    format!(
+        "\nThe schema has several messages, and the default is {first}. Choose another with --{part}-message, or for each line with \"@type\", which `consume --decode --name-messages` prints."
+    )
 }
 
 impl SchemaArgs {
@@ -62,10 +74,11 @@ impl SchemaArgs {
             let subject = subject.clone().unwrap_or_else(|| part.subject(topic));
             let schema = schemas.find(&subject, choice).await;
             let schema = schema.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
+            let advice = advice(&schema.definition.message_names(), message.as_deref(), name);
             let json = JsonEncoder::new(schema, message.as_deref());
             let option = if message.is_some() { "message" } else { "schema" };
             let json = json.map_err(|why| Failure::new(format!("--{name}-{option}: {why}")))?;
-            encoders.push(Encoder { part, json });
+            encoders.push(Encoder { part, json, advice });
         }
         Ok(encoders)
     }
@@ -73,13 +86,20 @@ impl SchemaArgs {
 
 impl Encoder {
     /// Replaces the JSON in the record of line `number`. Null stays null.
-    pub(super) fn encode(&self, record: &mut ProducerRecord, number: u64) -> Result<(), Failure> {
+    pub(super) fn encode(
+        &self,
+        reader: &LineReader,
+        record: &mut ProducerRecord,
+        number: u64,
+    ) -> Result<(), Failure> {
         let part = if self.part == RecordPart::Key { &mut record.key } else { &mut record.value };
         let Some(bytes) = part else { return Ok(()) };
         let name = self.part.name();
+        reader.check_null(bytes, name, number)?;
         let encoded = self.json.encode(bytes);
-        *bytes =
-            encoded.map_err(|why| Failure::new(format!("the {name} on line {number} {why}")))?;
+        *bytes = encoded.map_err(|why| {
+            Failure::new(format!("the {name} on line {number} {why}{}", self.advice))
+        })?;
         Ok(())
     }
 }
