@@ -197,6 +197,18 @@ def a_version_is_registered_after_its_verdict(first: Tab, cluster: Cluster) -> N
     audited(cluster, "admin", "registered version 2 of the subject ':.eu:a/b c")
 
 
+def a_subject_is_not_mistaken_for_its_name_in_another_context(first: Tab, cluster: Cluster) -> None:
+    register(cluster, "rates", '"int"')
+    for kind in ("string", "bytes"):
+        register(cluster, ":.eu:rates", json.dumps(kind))
+    tab = visit(first, "schemas/rates")
+    tab.click("New version")
+    tab.fill({"Schema": '"string"'})
+    check(tab, "Not compatible")
+    tab.go("schemas/rates?version=2")
+    tab.shows("Version 2 not found")
+
+
 def references_are_kept_and_edited_in_a_new_version(first: Tab, cluster: Cluster) -> None:
     def proto(subject: str, text: str, *options: str) -> None:
         register(cluster, subject, f'syntax = "proto3"; {text}', "--type", "protobuf", *options)
@@ -359,6 +371,7 @@ def schema_changes_need_permissions_a_writable_console_and_its_own_page(first: T
 
 CASES = [produce_encodes_json_with_the_topics_schemas, produce_warns_before_text_goes_into_a_topic_with_a_subject,
          produce_takes_another_subject_and_a_protobuf_message, a_version_is_registered_after_its_verdict,
+         a_subject_is_not_mistaken_for_its_name_in_another_context,
          references_are_kept_and_edited_in_a_new_version, compatibility_levels_are_set_and_reset,
          versions_and_subjects_are_deleted_softly_and_then_permanently,
          topics_and_subjects_link_to_each_other_and_the_search_finds_subjects,

@@ -10,7 +10,7 @@ use millrace_client::{ClientError, ClusterClient, path_segment};
 use serde_json::{Value, json};
 
 use super::{Call, operations, topics};
-use crate::error::Result;
+use crate::error::{Kind, Result};
 use crate::limits::{MAX_TOPIC_SUBJECTS, OPTIONAL_CALL_TIMEOUT, PARALLEL_SUBJECTS};
 use crate::params::{Params, invalid};
 
@@ -98,6 +98,9 @@ pub async fn version(Call { client, params, .. }: Call) -> Result<Value> {
     let version: u32 = params.number("version")?;
     let path = format!("/subjects/{subject}/versions/{version}?deleted=true");
     let found = client.read_registry(&path).await?;
+    if !is_of_subject(&found, params.text("subject")?) {
+        return Err(Kind::NotFound.because(format!("Version {version} not found.")));
+    }
     let references = found["references"].as_array().map_or(&[][..], Vec::as_slice);
     Ok(json!({
         "version": version,
@@ -173,6 +176,12 @@ fn split_context(subject: &str) -> (&str, &str) {
     let Some(rest) = subject.strip_prefix(":.") else { return ("", subject) };
     let name = rest.split_once(':').map_or("", |(_, name)| name);
     subject.split_at(subject.len() - name.len())
+}
+
+/// Whether a version belongs to `subject`. If a subject lacks a version, the registry may answer with
+/// one of the same name in another context.
+fn is_of_subject(version: &Value, subject: &str) -> bool {
+    version["subject"] == subject.strip_prefix(":.:").unwrap_or(subject)
 }
 
 /// Turns the registry's "not found" into null.

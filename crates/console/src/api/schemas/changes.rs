@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{config_path, level_in_force, null_if_missing, subject_segment};
+use super::{config_path, is_of_subject, level_in_force, null_if_missing, subject_segment};
 use crate::api::Call;
 use crate::error::Result;
 use crate::params::{Params, invalid};
@@ -19,13 +19,15 @@ pub async fn check(Call { client, mut params, .. }: Call) -> Result<Value> {
     let verdict = client.send_to_registry("POST", &path, &body).await?;
     let versions = client.read_registry(&format!("/subjects/{subject}/versions")).await;
     let same = client.send_to_registry("POST", &format!("/subjects/{subject}"), &body).await;
+    let same = null_if_missing(same)?;
+    let name = params.text("subject")?;
     Ok(json!({
         "compatible": verdict["is_compatible"],
         "reasons": verdict["messages"].as_array().map_or(&[][..], Vec::as_slice),
         "warning": verdict["warning"],
-        "level": level_in_force(&client, params.text("subject")?).await?,
+        "level": level_in_force(&client, name).await?,
         "latest_version": null_if_missing(versions)?.as_array().and_then(|all| all.last()),
-        "same_version": null_if_missing(same)?["version"],
+        "same_version": same.get("version").filter(|_| is_of_subject(&same, name)),
     }))
 }
 

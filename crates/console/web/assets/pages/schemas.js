@@ -119,7 +119,7 @@ export async function subjectPage(subject) {
 /** @param {string} subject @param {Api.Subject} details */
 function subjectActions(subject, details) {
   const deletion = details.versions.length
-    ? button("Delete subject", () => deleteSoftly(subject, undefined, true), "bad")
+    ? button("Delete subject", () => deleteSoftly(subject, undefined), "bad")
     : button(
         "Delete subject permanently",
         () => deletePermanently(subject, undefined, true),
@@ -142,7 +142,7 @@ function subjectActions(subject, details) {
 function versionDeletion(subject, details, version) {
   const { versions, all_versions } = details;
   const deletion = versions.includes(version)
-    ? button("Delete version", () => deleteSoftly(subject, version, versions.length === 1), "bad")
+    ? button("Delete version", () => deleteSoftly(subject, version), "bad")
     : button(
         "Delete version permanently",
         () => deletePermanently(subject, version, all_versions.length === 1),

@@ -22,7 +22,7 @@ const LEVELS = {
 export function setLevel(subject, { own_level, default_level }) {
   const level = select([["", `Default (${default_level})`], ...Object.keys(LEVELS)], own_level);
   const reset =
-    "The subject follows the default. Its own normalize and compatibilityPolicy settings are removed too.";
+    "The subject follows the default. Its other registry settings, such as normalize, are removed too.";
   openChange({
     title: `Compatibility of ${subject}`,
     content: [levelField(level, reset)],
@@ -66,9 +66,8 @@ function levelField(level, meaningOfDefault = "") {
  * Hides a version, or without one the whole subject. The page then shows it as deleted.
  * @param {string} subject
  * @param {number | undefined} version
- * @param {boolean} isLast Whether the subject has no version afterwards.
  */
-export function deleteSoftly(subject, version, isLast) {
+export function deleteSoftly(subject, version) {
   const what = describe(subject, version);
   openChange({
     title: `Delete ${what}?`,
@@ -77,7 +76,6 @@ export function deleteSoftly(subject, version, isLast) {
         "warn",
         "This is a soft deletion: consumers can still read existing records by their schema id. ",
         "Deleted versions no longer count in compatibility checks.",
-        isLast && " The subject loses its own level and mode.",
       ),
     ],
     verb: "Delete",
