@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use self::union::Ambiguity;
 pub use self::union::is_in_doubt;
-use super::jackson::parse_double;
+use super::number::parse_double;
 use super::schema::{BytesMeaning, Field, IntegerMeaning, Schema, Type, TypeId};
 use crate::document::{Json, Shape, Wrong};
 use crate::error::Misfit;

@@ -24,7 +24,7 @@ pub fn quoted_default(schema: &Schema, field: &Field) -> Option<f64> {
 }
 
 /// Java's `Double.parseDouble`, without its hexadecimal notation.
-fn parse_double(text: &str) -> Option<f64> {
+pub fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|char| char <= ' ');
     if matches!(text.strip_prefix(['+', '-']).unwrap_or(text), "NaN" | "Infinity") {
         return text.parse().ok();
