@@ -28,6 +28,9 @@ use crate::steps::{Exhausted, Findings, Steps};
 /// What a pair of subschemas costs: its verdict stays in memory until the check ends.
 const PAIR_STEPS: usize = 32;
 
+/// What each further subschema in such a note costs.
+const LINK_STEPS: usize = 8;
+
 /// Which exceptions apply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Policy {
@@ -94,7 +97,7 @@ impl<'a> Check<'a> {
         if let Some(verdict) = self.verdicts.get(&pair) {
             return *verdict;
         }
-        self.steps.take(PAIR_STEPS)?;
+        self.steps.take(PAIR_STEPS + LINK_STEPS * pair.2.len())?;
         let earlier = self.assumed.len();
         self.assumed.push(pair.clone());
         self.verdicts.insert(pair.clone(), Ok(()));
@@ -267,7 +270,7 @@ impl<'a> Check<'a> {
             return self.accepts_listed_values(listing.at(NOTHING), given);
         }
         let mut required = Vec::new();
-        for name in given.required().filter(|_| types == OBJECT) {
+        for name in given.required().take_while(|_| types == OBJECT) {
             let written = self.applying(given, Member::Named(name), None)?;
             if self.have_no_common_value(&written)? {
                 return Ok(true);

@@ -175,7 +175,7 @@ impl<'a> Parser<'a> {
         }
         // Invalid keywords can lie within each other, so their whole texts would take too much memory.
         let mut hasher = DefaultHasher::new();
-        value.print(Style::Comparable).hash(&mut hasher);
+        value.text().hash(&mut hasher);
         self.nodes[id].opaque.push((key.to_owned(), hasher.finish()));
         let what = match value.string() {
             Some(link) if key == "$ref" => format!("$ref to {link}"),

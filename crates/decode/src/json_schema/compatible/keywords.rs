@@ -12,12 +12,15 @@ use crate::json_schema::node::{
     ARRAY, Count, FRACTION, NOTHING, NUMBER, Node, OBJECT, STRING, type_name,
 };
 use crate::json_schema::validate::fits;
+use crate::limits::BYTES_PER_STEP;
 
 impl<'a> Check<'a> {
     pub(super) fn keywords(&mut self, read: Subschema<'a>, given: &Given<'a>) -> Verdict<'a> {
         let refused = read.refused_types & given.types;
         unless(refused == 0, read, &TYPE, type_name(refused))?;
-        self.steps.take(given.facts.len())?;
+        let pattern = read.pattern.map_or("", |pattern| read.schema.patterns.text(pattern));
+        let divisions = read.multiple_of.map_or(0, |divisor| divisor.bits() as usize);
+        self.steps.take(given.facts.len() * (1 + divisions + pattern.len() / BYTES_PER_STEP))?;
         if let Some(values) = &read.values {
             let listed = given.listing().and_then(|fact| fact.node().values.as_ref());
             unless(listed.is_some(), read, &KEYWORD, "enum or const")?;

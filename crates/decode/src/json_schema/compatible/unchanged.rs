@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::changes::Verdict;
 use super::given::{Given, Group, Subschema};
-use super::{Check, PAIR_STEPS};
+use super::{Check, LINK_STEPS, PAIR_STEPS};
 use crate::json_schema::node::{ANYTHING, Node};
 use crate::steps::{Exhausted, Steps};
 
@@ -70,7 +70,7 @@ impl<'a> Unchanged<'a> {
                 if left == ANYTHING && right == ANYTHING {
                     continue;
                 }
-                steps.take(2)?;
+                steps.take(LINK_STEPS)?;
                 let known = self.0.get(&child).copied();
                 if !known.map_or_else(|| has_same_keywords(child, steps), Ok)? {
                     changed.push(pair);
