@@ -113,6 +113,14 @@ def test_the_option_version_names_a_version_of_the_schema(registry: Registry) ->
     assert registry.command("schemas list versioned") == "2\n"
 
 
+def test_no_command_prints_its_version_if_a_value_follows_the_option() -> None:
+    for words in ("", "topics", "features upgrade", "transactions", "kafka-topics.sh"):
+        assert "millrace" in output_of(BINARY, *words.split(), "--version").lower()
+        for option in ("--version 1", "--vers 1", "--version -1"):
+            assert "takes no value" in output_of(BINARY, *words.split(), *option.split(), status=1)
+    assert output_of(BINARY, "topics", "--version", "--list").startswith("millrace-topics ")
+
+
 def test_an_invalid_schema_gets_the_format_that_was_assumed(registry: Registry, tmp_path: Path) -> None:
     file = tmp_path / "order.json"
     file.write_text(json.dumps(ORDER))

@@ -232,30 +232,6 @@ mod tests {
         check_command(&command, "millrace");
     }
 
-    /// The command lines that name `command` and each command below it.
-    fn paths(command: &clap::Command, path: &str) -> Vec<String> {
-        let below = |inner: &clap::Command| paths(inner, &format!("{path} {}", inner.get_name()));
-        command.get_subcommands().flat_map(below).chain([path.to_owned()]).collect()
-    }
-
-    #[test]
-    fn the_version_is_printed_only_if_no_value_follows_the_option() {
-        let grammar = own_grammar(Millrace::command());
-        let prints_version = |line: String| {
-            let parsed =
-                short_forms::parse(&grammar, line.split(' ').map(OsString::from).collect());
-            parsed.is_err_and(|error| error.kind() == clap::error::ErrorKind::DisplayVersion)
-        };
-        for path in paths(&grammar, "millrace") {
-            assert!(prints_version(format!("{path} --version")), "{path}");
-            assert!(!prints_version(format!("{path} --version 1")), "{path}");
-        }
-        for rest in ["--vers 1", "-V 1", "--version -1", "--version=1"] {
-            assert!(!prints_version(format!("millrace topics {rest}")), "{rest}");
-        }
-        assert!(prints_version("millrace topics --version --list".to_owned()));
-    }
-
     #[test]
     fn negative_numbers_are_values() {
         for line in [
