@@ -1,5 +1,6 @@
 """Random .proto files and messages, with protoc and Google's library as the judges."""
 import base64
+import re
 from random import Random
 from typing import Any
 
@@ -57,36 +58,55 @@ def any_body(dice: Random, is_proto3: bool, depth: int) -> tuple[str, dict[str, 
     return "\n".join(lines) + "\n", whole
 
 
+def nested_names(message: Any) -> list[str]:
+    """The name of a descriptor's message, and those of the messages inside it in the order of their indexes."""
+    return [message.name, *(name for inner in message.nested_type for name in nested_names(inner))]
+
+
 @pytest.mark.parametrize("syntax", ["proto2", "proto3"])
 def test_protoc_reads_what_is_printed_and_messages_have_its_bytes(registry: Registry, dice: Random, syntax: str) -> None:
     for _ in cases(10):
         body, value = any_body(dice, syntax == "proto3", 2)
         text = f'syntax = "{syntax}"; {HEAD} message Top {{ {body} }} {TAIL}'
         descriptors = compiled({"default": text})
-        file = descriptors.file[-1]
-        schema_id = registry.register("PROTOBUF", base64.b64encode(file.SerializeToString()).decode())
-        assert compiled({"default": registry.stored(schema_id)}).file[-1] == file, text
-        assert type(file).FromString(base64.b64decode(registry.stored(schema_id, "?format=serialized"))) == file, text
-        has_other_indexes = "count the entries of maps" in registry.stored(schema_id)
-        assert (registry.register("PROTOBUF", text) != schema_id) == has_other_indexes, text
         top = message_class(descriptors, "shop.v1.Top")
         message = json_format.ParseDict(value, top())
-        head, record = prefix(schema_id) + b"\0", message.SerializeToString()
-        [converted] = registry.convert(schema_id, "protobuf", [json_format.MessageToDict(message)])
-        assert converted and converted[0] == head + record and json_format.ParseDict(converted[1], top()) == message, text
-        cut = record[:dice.randint(0, len(record))]
-        try:
-            is_valid = top.FromString(cut).IsInitialized()
-        except DecodeError:
-            is_valid = False
-        assert registry.accepts(head + cut) == is_valid, (text, cut)
+        record = message.SerializeToString()
+
+        schema_id = registry.register("PROTOBUF", text)
+        respelled = "/* A licence. */\r\n" + text.replace("\n", "\r\n\t").replace("a comment", "another")
+        assert registry.register("PROTOBUF", respelled, f"respelled-{schema_id}") == schema_id, text
+        served = compiled({"default": registry.stored(schema_id)})
+        serialized = compiled({"default": text})
+        serialized.file[-1].ParseFromString(base64.b64decode(registry.stored(schema_id, "?format=serialized")))
+        for fetched in (served, serialized):
+            read = message_class(fetched, "shop.v1.Top").FromString(record)
+            assert json_format.MessageToDict(read) == json_format.MessageToDict(message), text
+
+        # Python's serializer sends the descriptor and counts its messages. Java counts those of the served text.
+        file = descriptors.file[-1]
+        sent_id = registry.register("PROTOBUF", base64.b64encode(file.SerializeToString()).decode())
+        declared = re.findall(r"^ *message (\w+)", registry.stored(sent_id), re.MULTILINE)
+        assert declared == [name for outer in file.message_type for name in nested_names(outer)], text
+
+        # The print of a descriptor has an ordinary message in place of a group, as in Confluent's registry.
+        for used_id in [schema_id] if "group" in body else [schema_id, sent_id]:
+            head = prefix(used_id) + b"\0"
+            [converted] = registry.convert(used_id, "protobuf", [json_format.MessageToDict(message)])
+            assert converted and converted[0] == head + record and json_format.ParseDict(converted[1], top()) == message, text
+            cut = record[:dice.randint(0, len(record))]
+            try:
+                is_valid = top.FromString(cut).IsInitialized()
+            except DecodeError:
+                is_valid = False
+            assert registry.accepts(head + cut) == is_valid, (text, cut)
 
 
 def test_the_built_in_imports_have_the_types_of_googles_files(registry: Registry) -> None:
     common = "calendar_period color date datetime dayofweek decimal expr fraction interval latlng money month phone_number postal_address quaternion timeofday"
     known = "any api descriptor duration empty field_mask source_context struct timestamp type wrappers"
     imports = "".join(f'import public "google/{folder}/{name}.proto";' for folder, names in (("type", common), ("protobuf", known)) for name in names.split())
-    files = [file for file in compiled({"all": f'syntax = "proto3"; {imports}'}).file if file.package == "google.type"]
-    types = [f"google.type.{declared.name}" for file in files for declared in (*file.message_type, *file.enum_type)]
+    files = [file for file in compiled({"all": f'syntax = "proto3"; {imports}'}).file if file.package.startswith("google.")]
+    types = [f"{file.package}.{declared.name}" for file in files for declared in (*file.message_type, *file.enum_type)]
     fields = "".join(f"{kind} f{number} = {number};" for number, kind in enumerate([*types, "confluent.type.Variant"], 1))
     assert registry.register("PROTOBUF", f'syntax = "proto3"; {imports} import "confluent/type/variant.proto"; message All {{ {fields} }}')

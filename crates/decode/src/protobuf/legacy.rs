@@ -6,7 +6,7 @@
 use super::descriptor::{self, Layout};
 use super::parse::{Extent, parse};
 use super::scalar::json_name;
-use super::schema::{Counting, link};
+use super::schema::{Counting, Schema, link};
 use super::source::Files;
 use super::tree::{Field, Message, Setting, Syntax, Value};
 use super::{built_in, print};
@@ -28,9 +28,7 @@ pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
         None => parse(given, Extent::Everything).ok()?,
     };
     let mut files = Files::new(own, references).ok()?;
-    let lacks_meta = !files.all().any(|file| file.has_import(built_in::META));
-    let visible = &built_in::FILES[..built_in::FILES.len() - usize::from(lacks_meta)];
-    let schema = link(&files, &files.names().ok()?, Counting::Everything, visible);
+    let schema = known_options(&files)?;
     if let Some(bytes) = &sent {
         // Only now are the custom options known.
         files.own = descriptor::read(bytes, &schema).ok()?;
@@ -48,6 +46,24 @@ pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
     }
     simplify(&mut file.body, keeps_order);
     written.is_complete.then(|| format!("{keeps_order} {:?} {}", file.imports, print::print(&file)))
+}
+
+/// The types of `files`, with the options that Millrace 0.4.0 knew. It dropped others from a descriptor.
+fn known_options(files: &Files) -> Option<Schema> {
+    let lacks_meta = !files.all().any(|file| file.has_import(built_in::META));
+    let visible = &built_in::FILES[..built_in::FILES.len() - usize::from(lacks_meta)];
+    let mut schema = link(files, &files.names().ok()?, Counting::Everything, visible);
+    for message in &mut schema.messages {
+        let newer = match &*message.full_name {
+            "google.protobuf.FieldOptions" | "google.protobuf.EnumValueOptions" => {
+                "feature_support"
+            }
+            "confluent.Meta" if files.reference(built_in::META).is_none() => "rules",
+            _ => continue,
+        };
+        message.fields.retain(|field| field.name != newer);
+    }
+    Some(schema)
 }
 
 /// Whether an index could mean two nested messages, by whether it counts the entries of maps.

@@ -249,6 +249,13 @@ fn the_legacy_identity_is_that_of_the_previous_release() {
     assert_eq!(identity(&descriptor(ORDER)), identity(&[ORDER, OLD_COMMENT].concat()));
     assert_ne!(identity(&descriptor(ORDER)), identity(ORDER));
     assert_eq!(identity(define(Protobuf, &descriptor(ORDER)).text()), identity(ORDER));
+    // The rules of a descriptor were dropped.
+    let meta = |rules: &str| {
+        format!(
+            "import 'confluent/meta.proto'; option (confluent.file_meta) = {{ doc: 'd' {rules} }};"
+        )
+    };
+    assert_eq!(identity(&descriptor(&meta("rules { name: 'r' }"))), identity(&meta("")));
     // A file that did not link was compared by its text.
     assert_ne!(identity("option (unknown) = 1;"), identity("option (unknown)=1;"));
 }
