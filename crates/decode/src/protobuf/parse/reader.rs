@@ -231,7 +231,9 @@ pub fn unescape(mut rest: &str) -> Option<Text> {
                 rest = escape;
                 digits(&mut rest, 8, 3)?
             }
-            _ => "abtnvfr".find(letter).map_or(letter as u32, |position| 7 + position as u32),
+            _ => {
+                "abtnvfr".find(letter).map_or_else(|| letter.into(), |position| 7 + position as u32)
+            }
         };
         let char = char::from_u32(code)?;
         text.chars.push(char);
