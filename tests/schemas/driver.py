@@ -19,14 +19,15 @@ DESERIALIZERS: dict[str, Any] = {"AVRO": AvroDeserializer(READER), "JSON": JSOND
 
 def answer(request: dict[str, Any]) -> object:
     context, kind = SerializationContext(request["topic"], MessageField.VALUE), request["kind"]
+    message = f"shop.Order.{request['nested']}" if "nested" in request else "shop.Order"
     if "bytes" in request:
-        value = DESERIALIZERS[kind](base64.b64decode(request["bytes"]), context)
+        value = DESERIALIZERS[message if kind == "PROTOBUF" else kind](base64.b64decode(request["bytes"]), context)
         return json_format.MessageToDict(value) if kind == "PROTOBUF" else value
     serializer: Any
     value = request["value"]
     if kind == "PROTOBUF":
-        order = message_class(descriptor_pb2.FileDescriptorSet.FromString(base64.b64decode(request["descriptors"])), "shop.Order")
-        DESERIALIZERS[kind] = ProtobufDeserializer(order, schema_registry_client=READER)
+        order = message_class(descriptor_pb2.FileDescriptorSet.FromString(base64.b64decode(request["descriptors"])), message)
+        DESERIALIZERS[message] = ProtobufDeserializer(order, schema_registry_client=READER)
         serializer, value = ProtobufSerializer(order, CLIENT), order(**value)
     else:
         serializer = AvroSerializer(CLIENT, request["schema"]) if kind == "AVRO" else JSONSerializer(request["schema"], CLIENT)

@@ -6,6 +6,7 @@ a new field, all clients register it at once, and a broker is killed among their
 A call may fail and is repeated, unless the registry denies an id or refuses a schema.
 
 A driver answers each line of JSON with one. It gets `kind`, `topic`, and either `bytes` to read, or `schema`, `descriptors` and `value` to write.
+The drivers for Python and Go also take `nested`, the name of a Protobuf message inside `Order`.
 """
 import base64, json, logging, os, random, re, signal, subprocess, sys, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +26,9 @@ CACHE = Path(os.environ.get("MILLRACE_TEST_CACHE", Path.home() / ".cache/millrac
 KINDS = ("AVRO", "PROTOBUF", "JSON")
 # Of each client, format and round.
 RECORDS = 5
+# A descriptor has a hidden message for the entry of the map, which comes before the two declared messages.
+NESTED = """syntax = "proto3"; package shop;
+    message Order { map<string, string> labels = 1; message Created { string id = 1; } message Cancelled { string reason = 1; } }"""
 
 
 class Driver:
@@ -45,6 +49,10 @@ class Driver:
             time.sleep(0.1)
 
 
+def with_descriptors(schema: str) -> dict[str, str]:
+    return {"schema": schema, "descriptors": base64.b64encode(compiled({"order.proto": schema}).SerializeToString()).decode()}
+
+
 def schema_of(kind: str, fields: list[str]) -> dict[str, str]:
     schema: object
     if kind == "AVRO":
@@ -55,7 +63,7 @@ def schema_of(kind: str, fields: list[str]) -> dict[str, str]:
         declared = "".join(f"string {name} = {number};" for number, name in enumerate(fields, 1))
         schema = f"""syntax = "proto3"; package shop; import "google/protobuf/timestamp.proto";
             message Note {{ map<string, google.protobuf.Timestamp> seen = 1; }} message Order {{ {declared} }}"""
-        return {"schema": schema, "descriptors": base64.b64encode(compiled({"order.proto": schema}).SerializeToString()).decode()}
+        return with_descriptors(schema)
     return {"schema": text_of(schema, kind)}
 
 
@@ -117,12 +125,33 @@ class Proof:
             victim.start()
             until("all replicas are in sync", lambda: not self.command("topics --describe --under-replicated-partitions").strip(), pause=0.5)
 
+    def check_nested_messages(self) -> None:
+        """A record of a nested message that follows a map is read as that message, with the file's id and with the descriptor's id.
+
+        The client for JavaScript is left out. It never counts the entry of a map, so it misreads such records with Confluent's registry too.
+        """
+        drivers = [driver for driver in self.drivers if driver.name != "javascript"]
+        for nested, value in (("Created", {"id": "1"}), ("Cancelled", {"reason": "late"})):
+            for writer in drivers:
+                encoded = writer.ask("PROTOBUF", topic="nested", nested=nested, value=value, **with_descriptors(NESTED))
+                for reader in drivers:
+                    assert reader.ask("PROTOBUF", topic="nested", nested=nested, bytes=encoded) == value, (writer.name, reader.name)
+                # Java's deserializer counts the `message` statements of the served text. Byte 7 is the index within `Order`, in zigzag encoding.
+                record = base64.b64decode(encoded)
+                served = until("the broker answers", lambda: Caller(self.ports[1]).gets(f"/schemas/ids/{int.from_bytes(record[1:5], 'big')}"))
+                statements = re.findall(r"message (\w+) {", served["schema"])[1:]
+                assert statements.index(nested) == record[7] // 2, (writer.name, nested, served)
+
     def check_versions(self, count: int) -> None:
-        """Each schema has one version, whichever client spelt it. Millrace's own consumer reads all records too."""
+        """Each schema has one version, whichever client spelt it. Millrace's own consumer reads all records too.
+
+        Protobuf has two versions of each schema, as in Confluent's registry: Go registers the file, and the other clients its descriptor.
+        """
         records = count * RECORDS * len(self.drivers)
         for topic in map(str.lower, KINDS):
+            versions = 2 * count if topic == "protobuf" else count
             for port in self.ports.values():
-                assert until("the broker answers", lambda: Caller(port).gets(f"/subjects/{topic}-value/versions")) == list(range(1, count + 1)), topic
+                assert until("the broker answers", lambda: Caller(port).gets(f"/subjects/{topic}-value/versions")) == list(range(1, versions + 1)), topic
             lines = self.command(f"consume --topic {topic} --from-beginning --decode --max-messages {records}").splitlines()
             assert len({tuple(json.loads(line).values()) for line in lines}) == records
         print(f"{records * len(KINDS)} records, {count - 1} kills; repeated calls:", {driver.name: driver.repeats for driver in self.drivers})
@@ -139,6 +168,7 @@ def main() -> None:
             for number in range(count):
                 proof.round(number)
             proof.check_versions(count)
+            proof.check_nested_messages()
             proof.consumer.close()
         finally:
             end_all()

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
@@ -20,10 +21,10 @@ import (
 )
 
 type request struct {
-	Kind          sr.SchemaType
-	Topic, Schema string
-	Value         json.RawMessage
-	Bytes         []byte
+	Kind                  sr.SchemaType
+	Topic, Schema, Nested string
+	Value                 json.RawMessage
+	Bytes                 []byte
 }
 
 // A conversion turns JSON into the bytes of a format, or back. Its failure ends the program.
@@ -52,10 +53,15 @@ func avro(schema string) (encode, decode conversion) {
 	return
 }
 
-func protobuf(serialized string) (encode, decode conversion, index []int) {
+func protobuf(serialized, nested string) (encode, decode conversion, index []int) {
 	var file descriptorpb.FileDescriptorProto
 	check(proto.Unmarshal(must(base64.StdEncoding.DecodeString(serialized)), &file))
 	order := must(protodesc.NewFile(&file, protoregistry.GlobalFiles)).Messages().ByName("Order")
+	index = []int{order.Index()}
+	if nested != "" {
+		order = order.Messages().ByName(protoreflect.Name(nested))
+		index = append(index, order.Index())
+	}
 	message := dynamicpb.NewMessage(order)
 	encode = func(text []byte) []byte {
 		check(protojson.Unmarshal(text, message))
@@ -65,11 +71,11 @@ func protobuf(serialized string) (encode, decode conversion, index []int) {
 		check(proto.Unmarshal(data, message))
 		return must(protojson.Marshal(message))
 	}
-	return encode, decode, []int{order.Index()}
+	return encode, decode, index
 }
 
 // serdeOf knows the schema that the registry has under an id.
-func serdeOf(client *sr.Client, id int) (*sr.Serde, error) {
+func serdeOf(client *sr.Client, id int, nested string) (*sr.Serde, error) {
 	schema, err := client.SchemaByID(sr.WithParams(context.Background(), sr.Format("serialized")), id)
 	if err != nil {
 		return nil, err
@@ -81,7 +87,7 @@ func serdeOf(client *sr.Client, id int) (*sr.Serde, error) {
 	case sr.TypeAvro:
 		encode, decode = avro(schema.Schema)
 	case sr.TypeProtobuf:
-		encode, decode, index = protobuf(schema.Schema)
+		encode, decode, index = protobuf(schema.Schema, nested)
 	}
 	serde := sr.NewSerde()
 	serde.Register(id, json.RawMessage{}, sr.Index(index...),
@@ -100,7 +106,7 @@ func answer(client *sr.Client, asked request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	serde, err := serdeOf(client, id)
+	serde, err := serdeOf(client, id, asked.Nested)
 	if err != nil {
 		return nil, err
 	}
