@@ -1,6 +1,7 @@
 //! A schema of any format, with all that a registry and its clients ask of it.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,7 +53,8 @@ impl SchemaType {
 pub struct Definition {
     types: Types,
     text: String,
-    normal_form: String,
+    /// Only a registration with `normalize` needs it. That of Avro is printed with the text.
+    normal_form: OnceLock<String>,
     /// Only a Protobuf schema has it.
     given: Option<protobuf::Given>,
     source_bytes: usize,
@@ -111,24 +113,24 @@ impl Definition {
         if text.trim().is_empty() {
             return Err(SchemaError::invalid("the schema is empty"));
         }
-        let styles = [Style::Compact, Style::Sorted];
-        let ([text, normal_form], given, types) = match kind {
+        let (text, normal_form, given, types) = match kind {
             SchemaType::Avro => {
                 let schema = avro::Schema::parse(text, references)?;
                 if checks == Checks::Strict {
                     avro::check(&schema)?;
                 }
                 let max_bytes = MAX_SCHEMA_BYTES - (source_bytes - text.len());
-                (avro::texts(&schema, max_bytes), None, Types::Avro(schema))
+                let [text, normal_form] = avro::texts(&schema, max_bytes);
+                (text, normal_form.into(), None, Types::Avro(schema))
             }
             SchemaType::Protobuf => {
                 let file = protobuf::File::parse(text, references, checks)?;
-                ([file.text, file.normal_form], Some(file.given), Types::Protobuf(file.schema))
+                (file.text, OnceLock::new(), Some(file.given), Types::Protobuf(file.schema))
             }
             SchemaType::Json => {
                 let schema = json_schema::parse(text, references, checks)?;
-                let texts = styles.map(|style| json_schema::print(schema.json(), style));
-                (texts, None, Types::Json(schema))
+                let text = json_schema::print(schema.json(), Style::Compact);
+                (text, OnceLock::new(), None, Types::Json(schema))
             }
         };
         Ok(Definition { types, text, normal_form, given, source_bytes })
@@ -151,7 +153,13 @@ impl Definition {
     /// A valid schema that is the same for all spellings of this one. It ignores spaces, comments,
     /// the order of attributes, and how names are qualified.
     pub fn normal_form(&self) -> &str {
-        &self.normal_form
+        self.normal_form.get_or_init(|| {
+            if let Types::Json(schema) = &self.types {
+                return json_schema::print(schema.json(), Style::Sorted);
+            }
+            let normal = self.given.as_ref().and_then(protobuf::Given::normal_form);
+            normal.unwrap_or_else(|| self.text.clone())
+        })
     }
 
     /// A text that is equal for two schemas exactly if Confluent's registry takes them for one version of a subject.
@@ -187,7 +195,7 @@ impl Definition {
             Types::Protobuf(schema) => schema.weight(),
             Types::Json(schema) => schema.weight(),
         };
-        size_of::<Definition>() + types + 6 * self.source_bytes + 2 * self.normal_form.len()
+        size_of::<Definition>() + types + 6 * self.source_bytes + 2 * self.text.len()
     }
 
     /// Why this schema cannot read the records of `writer`. Each reason names a path and a remedy.

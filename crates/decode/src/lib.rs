@@ -37,7 +37,6 @@ pub use error::{DecodeError, Misfit, SchemaError};
 pub use fixed::{integer, likely_fixed, possible_fixed, uuid};
 pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
-pub use protobuf::is_built_in_import;
 pub use registry::{Reference, Schema, SchemaId, Sources, encrypts, raw_protobuf, schema_id};
 pub use source::{JsonStyle, Notation, Referenced};
 

@@ -10,6 +10,10 @@ pub const MAX_ANSWER_BYTES: usize = 3 * MAX_SCHEMA_BYTES;
 /// The size of one `.proto` file without comments. Its parser needs many times as much memory.
 pub(crate) const MAX_PROTO_FILE_BYTES: usize = 128 << 10;
 
+/// What a `.proto` file may grow to as a descriptor, and the decoded options of a descriptor. One
+/// byte of a descriptor may stand for a long name, such as that of an enum's constant.
+pub(crate) const MAX_EXPANDED_PROTO_BYTES: usize = 8 << 20;
+
 /// The references of a schema, indirect ones included. Each costs a request to the registry.
 pub const MAX_REFERENCES: usize = 100;
 

@@ -19,7 +19,6 @@ mod tree;
 mod validate;
 mod wire;
 
-pub use self::built_in::is_built_in_import;
 pub use self::compatible::cannot_read;
 pub use self::encode::{encode, encode_named};
 pub use self::file::{File, Given};

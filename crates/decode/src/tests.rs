@@ -4,6 +4,7 @@ mod avro_texts;
 mod compatibility;
 mod definitions;
 mod limits;
+mod protobuf_growth;
 mod protobuf_texts;
 mod records;
 mod round_trip;

@@ -15,12 +15,12 @@ use super::source::{Files, parse_stored};
 use super::tree::{self, LAST_FIELD, Message};
 use super::{built_in, legacy};
 use crate::error::SchemaError;
+use crate::limits::MAX_SCHEMA_BYTES;
 use crate::source::{Checks, Referenced, total_bytes};
 
 pub struct File {
     pub schema: Schema,
     pub text: String,
-    pub normal_form: String,
     pub given: Given,
 }
 
@@ -49,19 +49,15 @@ impl File {
         let parsed = Parsed::new(text, references, checks)?;
         let own = &parsed.files.own;
         let names = parsed.files.names()?;
-        let normal = normalize(own, &names);
-        let normal_form = match checks {
-            Checks::Strict => check_declarations(own).and(normal).map(|normal| print(&normal))?,
-            Checks::Forgiving => match normal {
-                Ok(normal) if parsed.extent == Extent::Everything => print(&normal),
-                _ => parsed.text.clone(),
-            },
-        };
+        if checks == Checks::Strict {
+            check_declarations(own)?;
+            normalize(own, &names)?;
+        }
         let schema = link(&parsed.files, &names, parsed.counting, &[]);
         let references =
             references.iter().map(|other| (other.name.to_owned(), other.text.to_owned()));
         let given = Given { text: text.to_owned(), references: references.collect(), checks };
-        Ok(File { schema, text: parsed.text, normal_form, given })
+        Ok(File { schema, text: parsed.text, given })
     }
 }
 
@@ -76,6 +72,18 @@ impl Schema {
 impl Given {
     fn referenced(&self) -> Vec<Referenced<'_>> {
         self.references.iter().map(|(name, text)| Referenced { name, text }).collect()
+    }
+
+    /// `None` if a stored file cannot be normalized, or if the result exceeds a limit.
+    pub fn normal_form(&self) -> Option<String> {
+        let references = self.referenced();
+        let parsed = Parsed::new(&self.text, &references, self.checks).ok()?;
+        if parsed.extent == Extent::Declarations {
+            return None;
+        }
+        let normal = normalize(&parsed.files.own, &parsed.files.names().ok()?).ok()??;
+        let text = print(&normal, MAX_SCHEMA_BYTES)?;
+        read_print(&text, &references).is_ok().then_some(text)
     }
 
     /// `None` for a stored file of which only the declarations can be read, such as an edition.
@@ -104,23 +112,38 @@ impl Parsed {
             (None, Checks::Strict) => parse(given, Extent::Everything)?,
             (None, Checks::Forgiving) => return Parsed::of_stored(given, references),
         };
-        let text = print(&file);
-        total_bytes(&text, references)?;
-        let files = Files::new(parse(&text, Extent::Everything)?, references)?;
+        let text = print(&file, MAX_SCHEMA_BYTES).ok_or_else(|| {
+            SchemaError::too_large(format!(
+                "with the registry's indentation, the file has over {MAX_SCHEMA_BYTES} bytes"
+            ))
+        })?;
+        let files = Files::new(read_print(&text, references)?, references)?;
         Ok(Parsed { files, text, extent: Extent::Everything, counting: Counting::Statements })
     }
 
     fn of_stored(stored: &str, references: &[Referenced]) -> Result<Parsed, SchemaError> {
         let (own, extent) = parse_stored(stored)?;
-        let text = if extent == Extent::Everything { print(&own) } else { stored.to_owned() };
+        let printed = match extent {
+            Extent::Everything => print(&own, MAX_SCHEMA_BYTES),
+            Extent::Declarations => None,
+        };
         // Only Millrace 0.4.0 has stored texts that are not in Confluent's layout.
-        let counting = match text == stored && extent == Extent::Everything {
+        let counting = match printed.as_deref() == Some(stored) {
             true => Counting::Statements,
             false if legacy::counts_entries(stored) => Counting::Everything,
             false => Counting::WithGroups,
         };
+        let text = printed
+            .filter(|text| text == stored || read_print(text, references).is_ok())
+            .unwrap_or_else(|| stored.to_owned());
         Ok(Parsed { files: Files::new(own, references)?, text, extent, counting })
     }
+}
+
+/// Parses a print. It may exceed a limit that its source did not, and then must not be stored.
+fn read_print(text: &str, references: &[Referenced]) -> Result<tree::File, SchemaError> {
+    total_bytes(text, references)?;
+    parse(text, Extent::Everything)
 }
 
 /// Checks what parsing and normalizing do not.

@@ -10,6 +10,7 @@ use super::schema::{Counting, Schema, link};
 use super::source::Files;
 use super::tree::{Field, Message, Setting, Syntax, Value};
 use super::{built_in, print};
+use crate::limits::MAX_EXPANDED_PROTO_BYTES;
 use crate::source::Referenced;
 
 /// Millrace 0.4.0 ended a file with this comment if it printed the file from a descriptor in which
@@ -20,7 +21,7 @@ pub fn counts_entries(text: &str) -> bool {
     text.trim_end().ends_with(COUNTS_ENTRIES)
 }
 
-/// `None` if the file has a type or an option that nothing declares.
+/// `None` if the file has a type or an option that nothing declares, or if it grows too large.
 pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
     let sent = descriptor::in_base64(given);
     let own = match &sent {
@@ -34,6 +35,9 @@ pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
         files.own = descriptor::read(bytes, &schema).ok()?;
     }
     let written = descriptor::write(&files, &files.names().ok()?, &schema, Layout::Protoc);
+    if !written.is_complete || written.bytes.len() > MAX_EXPANDED_PROTO_BYTES {
+        return None;
+    }
     let mut file = descriptor::read_unlimited(&written.bytes, &schema).ok()?;
     let keeps_order = if sent.is_some() {
         file.body.messages.iter().any(has_shifted_index)
@@ -45,7 +49,8 @@ pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
         file.imports.sort();
     }
     simplify(&mut file.body, keeps_order);
-    written.is_complete.then(|| format!("{keeps_order} {:?} {}", file.imports, print::print(&file)))
+    let text = print::print(&file, MAX_EXPANDED_PROTO_BYTES)?;
+    Some(format!("{keeps_order} {:?} {text}", file.imports))
 }
 
 /// The types of `files`, with the options that Millrace 0.4.0 knew. It dropped others from a descriptor.
@@ -87,16 +92,20 @@ fn simplify(message: &mut Message, keeps_order: bool) {
             .messages
             .sort_by_cached_key(|inner| inner.is_map_entry().then(|| inner.name.clone()));
     }
+    // A field names its oneof by the position in sorted order, because the name may be long.
+    let names = Vec::from_iter(message.oneofs.iter().map(|oneof| oneof.name.clone()));
+    message.oneofs.sort_by(|one, other| one.name.cmp(&other.name));
+    let position = |name: &String| message.oneofs.partition_point(|oneof| oneof.name < *name);
+    let positions = Vec::from_iter(names.iter().map(position));
     let extensions = message.extends.iter_mut().flat_map(|extend| &mut extend.fields);
     for field in message.fields.iter_mut().chain(extensions) {
         let Field { name, options, type_name, is_group, oneof, .. } = field;
         let implied = Setting::standard("json_name", Value::text(json_name(name).as_bytes()));
         options.retain(|option| *option != implied);
-        if let Some(oneof) = oneof.take().map(|index| &message.oneofs[index]) {
-            type_name.insert_str(0, &format!("oneof {} ", oneof.name));
+        if let Some(index) = oneof.take() {
+            type_name.insert_str(0, &format!("oneof {} ", positions[index]));
         }
         type_name.push_str(if *is_group { " group" } else { "" });
     }
-    message.oneofs.sort_by(|one, other| one.name.cmp(&other.name));
     message.messages.iter_mut().for_each(|inner| simplify(inner, keeps_order));
 }

@@ -4,6 +4,7 @@
 //! order, because records name them by index. A type that no file declares is an error, so this is
 //! also the check of a new schema.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -15,16 +16,21 @@ use super::tree::{
     Syntax, Value,
 };
 use crate::error::SchemaError;
+use crate::limits::MAX_SCHEMA_BYTES;
 
 /// A message, enum or package whose contents are rewritten.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     names: &'a Names<'a>,
     name: &'a str,
+    /// The length of all names that were qualified so far.
+    name_bytes: &'a Cell<usize>,
 }
 
-pub fn normalize(file: &File, names: &Names) -> Result<File, SchemaError> {
-    let scope = Scope { names, name: &file.package };
+/// `None` if the file is valid, but its qualified names are too long for a schema.
+pub fn normalize(file: &File, names: &Names) -> Result<Option<File>, SchemaError> {
+    let name_bytes = &Cell::new(0);
+    let scope = Scope { names, name: &file.package, name_bytes };
     let mut normal = file.clone();
     normal.syntax = file.syntax.filter(|syntax| *syntax == Syntax::Proto3);
     normal.imports.sort();
@@ -38,7 +44,7 @@ pub fn normalize(file: &File, names: &Names) -> Result<File, SchemaError> {
             scope.options(&mut method.options);
         }
     }
-    Ok(normal)
+    Ok((name_bytes.get() <= MAX_SCHEMA_BYTES).then_some(normal))
 }
 
 impl Scope<'_> {
@@ -47,9 +53,15 @@ impl Scope<'_> {
         SchemaError::invalid(format!("in {place}: {why}"))
     }
 
+    /// Counts a name of the result. Beyond the limit only the check goes on, so the name is dropped.
+    fn counted(self, name: String) -> String {
+        self.name_bytes.set(self.name_bytes.get() + name.len());
+        if self.name_bytes.get() <= MAX_SCHEMA_BYTES { name } else { String::new() }
+    }
+
     fn qualified(self, name: &str) -> Result<String, SchemaError> {
         let found = self.names.find_type(self.name, name).map(|(full, _)| format!(".{full}"));
-        found.ok_or_else(|| {
+        found.map(|full| self.counted(full)).ok_or_else(|| {
             let remedy = "declare it, or add a reference to the file that does";
             self.invalid(&format!("the type {name} is not defined; {remedy}"))
         })
@@ -90,7 +102,7 @@ impl Scope<'_> {
                 continue;
             };
             // Confluent accepts a map whose values have an undefined type.
-            let value = self.qualified(&value).unwrap_or(value);
+            let value = self.qualified(&value).unwrap_or_else(|_| self.counted(value));
             field.type_name = map_type(&key, &value).map_err(|why| self.invalid(&why))?;
             field.label = None;
         }
@@ -166,6 +178,7 @@ impl Scope<'_> {
             if option.is_custom
                 && let Some((name, _)) = self.names.find_extension(self.name, &option.name)
             {
+                let name = self.counted(name);
                 option = Setting { name, is_custom: true, value: without_parts(option.value) };
             }
             by_name.entry(option.name.clone()).or_default().push(option);
@@ -213,7 +226,7 @@ impl Scope<'_> {
     fn key(self, key: String) -> String {
         let name = key.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let found = name.and_then(|name| self.names.find_extension(self.name, name));
-        found.map_or(key, |(full, _)| format!("[{full}]"))
+        found.map_or(key, |(full, _)| self.counted(format!("[{full}]")))
     }
 }
 

@@ -60,7 +60,7 @@ pub fn map_type(key: &str, value: &str) -> Result<String, String> {
 
 impl<'a> Parser<'a> {
     fn file_statement(&mut self, file: &mut File, is_first: bool) -> Parsed {
-        match self.reader.word()? {
+        match self.reader.first_word()? {
             "edition" if self.extent == Extent::Everything => {
                 return Err(self.reader.error("editions are not supported; use proto2 or proto3"));
             }
@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
         self.reader.enter()?;
         while !self.reader.accept('}')? {
             if !self.reader.accept(';')? {
-                let word = self.reader.word()?;
+                let word = self.reader.first_word()?;
                 statement(self, word)?;
             }
         }

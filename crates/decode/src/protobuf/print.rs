@@ -8,17 +8,21 @@ use super::tree::{
     Setting, Syntax, Value,
 };
 
-#[derive(Default)]
 struct Printer {
     text: String,
     depth: usize,
+    max_bytes: usize,
 }
 
-pub fn print(file: &File) -> String {
-    let mut printer = Printer::default();
+/// `None` if the text has over `max_bytes`. Indentation can make it many times as long as its source.
+pub fn print(file: &File, max_bytes: usize) -> Option<String> {
+    let mut printer = Printer { text: String::new(), depth: 0, max_bytes };
     printer.file(file);
     // An empty text is no schema.
-    if printer.text.is_empty() { "syntax = \"proto2\";\n".to_owned() } else { printer.text }
+    if printer.text.is_empty() {
+        printer.write("syntax = \"proto2\";\n");
+    }
+    (printer.text.len() <= max_bytes).then_some(printer.text)
 }
 
 /// Bytes with the escapes of C, as a descriptor has the default of a field.
@@ -34,6 +38,9 @@ pub fn escaped_bytes(bytes: &[u8]) -> String {
 impl Printer {
     fn write(&mut self, text: &str) {
         for line in text.split_inclusive('\n') {
+            if self.text.len() > self.max_bytes {
+                return;
+            }
             if self.text.ends_with('\n') {
                 self.text.extend(std::iter::repeat_n("  ", self.depth));
             }
@@ -73,7 +80,7 @@ impl Printer {
         for (wanted, word) in [(ImportKind::Plain, "import"), (ImportKind::Public, "import public")]
         {
             for (_, path) in file.imports.iter().filter(|(kind, _)| *kind == wanted) {
-                self.write(&format!("{word} \"{path}\";\n"));
+                self.write(&format!("{word} {};\n", quoted_name(path)));
             }
         }
         let body = &file.body;
@@ -156,7 +163,7 @@ impl Printer {
     fn reserved(&mut self, items: &[Reserved]) {
         let items = Vec::from_iter(items.iter().map(|item| match item {
             Reserved::Numbers(numbers) => range(*numbers),
-            Reserved::Name(name) => format!("\"{name}\""),
+            Reserved::Name(name) => quoted_name(name),
         }));
         self.write(&format!("reserved {};\n", items.join(", ")));
     }
@@ -280,6 +287,12 @@ fn range(Range { first, last }: Range) -> String {
         Some(LAST_FIELD..) => format!("{first} to max"),
         Some(last) => format!("{first} to {last}"),
     }
+}
+
+/// A reserved name or an import. Confluent escapes nothing there, so only those characters are
+/// escaped that would be read differently.
+fn quoted_name(name: &str) -> String {
+    format!("\"{}\"", name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
 fn quoted(text: &str) -> String {

@@ -168,6 +168,30 @@ fn what_only_protoc_accepts_is_printed_for_confluents_parser() {
 }
 
 #[test]
+fn reserved_names_and_imports_are_printed_with_the_escapes_that_they_need() {
+    for statement in [r#"reserved "a\"b", "c\\", "d\ne", "f'g";"#, r#"import "a\"b.proto";"#] {
+        let is_import = statement.starts_with("import");
+        let text = if is_import { statement.to_owned() } else { format!("enum E {{{statement}}}") };
+        let printed = stored(&text);
+        assert!(printed.text().contains(statement), "{}", printed.text());
+        assert_eq!(define(Protobuf, &text).text(), printed.text());
+        assert_eq!(define(Protobuf, printed.normal_form()).normal_form(), printed.normal_form());
+    }
+}
+
+#[test]
+fn a_full_name_may_follow_a_keyword_without_a_space() {
+    let spaced = "message M { repeated .M a = 1; optional .M b = 2; required .M c = 3;
+        extend .M { optional .M d = 4; } } extend .M { optional .M e = 5; }";
+    assert_eq!(
+        define(Protobuf, &spaced.replace(" .", ".")).text(),
+        define(Protobuf, spaced).text()
+    );
+    let package = "syntax = 'proto3'; package extended; message M { extended.M a = 1; }";
+    assert!(define(Protobuf, package).text().contains("  extended.M a = 1;"));
+}
+
+#[test]
 fn a_descriptor_keeps_the_options_that_confluent_keeps() {
     let text = "syntax = 'proto3'; import 'confluent/meta.proto';
         extend google.protobuf.FieldOptions { int32 own = 5000; }

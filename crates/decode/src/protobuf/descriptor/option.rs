@@ -3,18 +3,25 @@
 //! The options of a field are a message of the type `google.protobuf.FieldOptions`, and so on. A
 //! [`Schema`] has these messages, with the custom options as their extensions.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use prost::encoding::WireType;
 
 use crate::error::{DecodeResult, Stop};
 use crate::input::{Input, to_zigzag, zigzag};
-use crate::limits::MAX_PROTO_DEPTH;
+use crate::limits::{MAX_EXPANDED_PROTO_BYTES, MAX_PROTO_DEPTH};
 use crate::protobuf::names::Names;
 use crate::protobuf::parse::integer;
 use crate::protobuf::schema::{Field, Kind, Scalar, Schema};
 use crate::protobuf::tree::{Setting, Value};
 use crate::protobuf::wire::{FieldOccurrence, Splitter};
+
+/// Decodes all options of one descriptor.
+pub struct Decoder<'a> {
+    schema: &'a Schema,
+    bytes_left: Cell<usize>,
+}
 
 pub struct Encoder<'a> {
     schema: &'a Schema,
@@ -33,63 +40,85 @@ fn options_message(schema: &Schema, kind: &str) -> Option<usize> {
     Some(*id)
 }
 
-/// The options in the order of their numbers. Those that `schema` does not declare are dropped.
-pub fn decode(
-    schema: &Schema,
-    kind: &str,
-    parts: &[FieldOccurrence],
-) -> DecodeResult<Vec<Setting>> {
-    let mut options = Vec::new();
-    let Some(id) = options_message(schema, kind).filter(|_| !parts.is_empty()) else {
-        return Ok(options);
-    };
-    for (key, value) in decode_message(schema, id, parts, 0)? {
-        let name = key.trim_matches(['[', ']']);
-        let setting = |value| Setting { name: name.to_owned(), is_custom: name != key, value };
-        options.extend(value.into_elements().into_iter().map(setting));
+impl<'a> Decoder<'a> {
+    pub fn new(schema: &'a Schema) -> Decoder<'a> {
+        Decoder { schema, bytes_left: Cell::new(MAX_EXPANDED_PROTO_BYTES) }
     }
-    Ok(options)
-}
 
-fn decode_message(
-    schema: &Schema,
-    id: usize,
-    parts: &[FieldOccurrence],
-    depth: usize,
-) -> DecodeResult<Vec<(String, Value)>> {
-    if depth > 2 * MAX_PROTO_DEPTH {
-        return Err(Stop::Invalid("options nest too deeply"));
-    }
-    let mut items = Splitter::default().split(parts)?;
-    items.sort_by_key(|item| item.number);
-    let mut entries = Vec::new();
-    for same in items.chunk_by(|one, other| one.number == other.number) {
-        let Some(field) = schema.messages[id].field(same[0].number) else { continue };
-        let mut same =
-            Vec::from_iter(same.iter().copied().filter(|item| field.accepts(item.wire_type)));
-        let has_presence = !field.is_proto3 || field.oneof.is_some() || field.name.starts_with('[');
-        let value = match (field.kind, same.last()) {
-            (Kind::Undefined, _) | (_, None) => continue,
-            (Kind::Message(inner), _) if field.is_repeated => {
-                let elements =
-                    same.chunks(1).map(|one| decode_message(schema, inner, one, depth + 1));
-                Value::List(
-                    elements.map(|entries| entries.map(Value::Map)).collect::<Result<_, _>>()?,
-                )
-            }
-            (Kind::Message(inner), _) => {
-                Value::Map(decode_message(schema, inner, &same, depth + 1)?)
-            }
-            (kind, _) if field.is_repeated => {
-                same = unpacked(&same, kind.wire_type())?;
-                Value::List(same.iter().map(|item| decode_scalar(schema, kind, *item)).collect())
-            }
-            (_, Some(last)) if !has_presence && last.bits == 0 && last.bytes.is_empty() => continue,
-            (kind, Some(last)) => decode_scalar(schema, kind, *last),
+    /// The options in the order of their numbers. Those that the schema does not declare are dropped.
+    pub fn options(&self, kind: &str, parts: &[FieldOccurrence]) -> DecodeResult<Vec<Setting>> {
+        let mut options = Vec::new();
+        let Some(id) = options_message(self.schema, kind).filter(|_| !parts.is_empty()) else {
+            return Ok(options);
         };
-        entries.push((field.name.clone(), value));
+        for (key, values) in self.message(id, parts, 0)? {
+            let name = key.trim_matches(['[', ']']);
+            for value in values.into_elements() {
+                self.count(name)?;
+                options.push(Setting { name: name.to_owned(), is_custom: name != key, value });
+            }
+        }
+        Ok(options)
     }
-    Ok(entries)
+
+    /// Counts a name or value of the result. Gives [`Stop::Full`] at the limit.
+    fn count(&self, text: &str) -> DecodeResult {
+        let left = self.bytes_left.get().checked_sub(size_of::<Value>() + text.len());
+        self.bytes_left.set(left.ok_or(Stop::Full)?);
+        Ok(())
+    }
+
+    fn message(
+        &self,
+        id: usize,
+        parts: &[FieldOccurrence],
+        depth: usize,
+    ) -> DecodeResult<Vec<(String, Value)>> {
+        if depth > 2 * MAX_PROTO_DEPTH {
+            return Err(Stop::Invalid("options nest too deeply"));
+        }
+        let mut items = Splitter::default().split(parts)?;
+        items.sort_by_key(|item| item.number);
+        let mut entries = Vec::new();
+        for same in items.chunk_by(|one, other| one.number == other.number) {
+            let Some(field) = self.schema.messages[id].field(same[0].number) else { continue };
+            let same =
+                Vec::from_iter(same.iter().copied().filter(|item| field.accepts(item.wire_type)));
+            let has_presence =
+                !field.is_proto3 || field.oneof.is_some() || field.name.starts_with('[');
+            let value = match (field.kind, same.last()) {
+                (Kind::Undefined, _) | (_, None) => continue,
+                (Kind::Message(inner), _) if field.is_repeated => {
+                    let elements = same.chunks(1).map(|one| self.message(inner, one, depth + 1));
+                    Value::List(
+                        elements
+                            .map(|entries| entries.map(Value::Map))
+                            .collect::<Result<_, _>>()?,
+                    )
+                }
+                (Kind::Message(inner), _) => Value::Map(self.message(inner, &same, depth + 1)?),
+                (kind, _) if field.is_repeated => {
+                    let elements = unpacked(&same, kind.wire_type())?.into_iter();
+                    Value::List(
+                        elements.map(|item| self.scalar(kind, item)).collect::<Result<_, _>>()?,
+                    )
+                }
+                (_, Some(last)) if !has_presence && last.bits == 0 && last.bytes.is_empty() => {
+                    continue;
+                }
+                (kind, Some(last)) => self.scalar(kind, *last)?,
+            };
+            self.count(&field.name)?;
+            entries.push((field.name.clone(), value));
+        }
+        Ok(entries)
+    }
+
+    fn scalar(&self, kind: Kind, item: FieldOccurrence) -> DecodeResult<Value> {
+        let value = decode_scalar(self.schema, kind, item);
+        self.count(value.chars().unwrap_or_default())?;
+        Ok(value)
+    }
 }
 
 fn unpacked<'a>(

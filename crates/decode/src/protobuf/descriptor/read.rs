@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::encoding::WireType;
 
-use super::{no_descriptor, option};
-use crate::error::SchemaError;
-use crate::limits::MAX_NAME_PARTS;
+use super::no_descriptor;
+use super::option::Decoder;
+use crate::error::{SchemaError, Stop};
+use crate::limits::{MAX_EXPANDED_PROTO_BYTES, MAX_NAME_PARTS};
 use crate::protobuf::parse::{default_value, unescape};
 use crate::protobuf::scalar::{Scalar, scalar_name};
 use crate::protobuf::schema::Schema;
@@ -25,8 +26,7 @@ type Read<T> = Result<T, SchemaError>;
 pub struct View<'a>(pub Vec<FieldOccurrence<'a>>);
 
 struct Reader<'a> {
-    /// Declares the options.
-    schema: &'a Schema,
+    decoder: Decoder<'a>,
     is_proto3: bool,
 }
 
@@ -36,7 +36,8 @@ pub fn file(view: &View, schema: &Schema) -> Read<File> {
         "proto3" => Some(Syntax::Proto3),
         _ => None,
     };
-    let reader = Reader { schema, is_proto3: syntax == Some(Syntax::Proto3) };
+    let reader =
+        Reader { decoder: Decoder::new(schema), is_proto3: syntax == Some(Syntax::Proto3) };
     let [public, weak] = [10, 11].map(|number| {
         BTreeSet::from_iter(view.all(number, WireType::Varint).map(|field| field.bits))
     });
@@ -113,7 +114,12 @@ impl<'a> View<'a> {
 impl Reader<'_> {
     fn options(&self, owner: &View, number: u32, kind: &str) -> Read<Vec<Setting>> {
         let parts = Vec::from_iter(owner.all(number, WireType::LengthDelimited));
-        option::decode(self.schema, kind, &parts).map_err(|_| no_descriptor())
+        self.decoder.options(kind, &parts).map_err(|stop| match stop {
+            Stop::Full => SchemaError::too_large(format!(
+                "the options of the descriptor take over {MAX_EXPANDED_PROTO_BYTES} bytes"
+            )),
+            Stop::Invalid(_) => no_descriptor(),
+        })
     }
 
     fn message(&self, view: &View, depth: usize) -> Read<Message> {

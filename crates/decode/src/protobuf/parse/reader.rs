@@ -102,6 +102,17 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the first word of a statement. As for protoc, `extend.M` means `extend .M`.
+    pub fn first_word(&mut self) -> Parsed<&'a str> {
+        let length = self.word_length()?;
+        match self.rest[..length].split_once('.') {
+            Some((keyword @ ("extend" | "optional" | "repeated" | "required"), _)) => {
+                Ok(self.take(keyword.len()))
+            }
+            _ => self.word(),
+        }
+    }
+
     /// Reads `word` if it comes next.
     pub fn accept_word(&mut self, word: &str) -> Parsed<bool> {
         let length = self.word_length()?;
