@@ -296,18 +296,37 @@ async fn schema_answer(
     let versions = format!("/subjects/{}/versions", path_segment(subject));
     match choice {
         SchemaChoice::Id(id) => by_id(client, subject, *id).await,
-        SchemaChoice::Version(version) => {
-            ask(client, "GET", &format!("{versions}/{version}"), "").await
-        }
+        SchemaChoice::Version(version) => own_version(client, subject, &version.to_string()).await,
         SchemaChoice::AnyVersion(version) => {
-            ask(client, "GET", &format!("{versions}/{version}?deleted=true"), "").await
+            own_version(client, subject, &format!("{version}?deleted=true")).await
         }
-        SchemaChoice::Latest => ask(client, "GET", &format!("{versions}/latest"), "").await,
+        SchemaChoice::Latest => own_version(client, subject, "latest").await,
         SchemaChoice::Text(kind, text) => {
             let body = json!({"schemaType": kind.name(), "schema": text}).to_string();
             ask(client, "POST", &versions, &body).await?;
             ask(client, "POST", &format!("/subjects/{}", path_segment(subject)), &body).await
         }
+    }
+}
+
+/// If a subject lacks a version, the registry may answer with one of the same name in another context.
+/// The id of that version means another schema in the subject's context, so this refuses it.
+async fn own_version(
+    client: &ClusterClient,
+    subject: &str,
+    version: &str,
+) -> Result<Bytes, SchemaFailure> {
+    let path = format!("/subjects/{}/versions/{version}", path_segment(subject));
+    let answer = ask(client, "GET", &path, "").await?;
+    let fields = parsed(&answer);
+    match fields["subject"].as_str() {
+        Some(other) if other != subject.strip_prefix(":.:").unwrap_or(subject) => {
+            let message = format!(
+                "Subject '{subject}' not found, or it lacks this version. Another context has it, as '{other}'."
+            );
+            Err(SchemaFailure::Refused { status: 404, message })
+        }
+        _ => Ok(answer),
     }
 }
 

@@ -8,7 +8,7 @@ mod kind;
 mod lead;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_config::{Config, configs_of, topic};
@@ -50,6 +50,8 @@ pub struct Schemas {
     channels: PeerChannels,
     started_at: Instant,
     loss: Mutex<Option<Loss>>,
+    /// Whether a broker of 0.4.0 can no longer lead the registry.
+    is_finalized: AtomicBool,
     /// Permits for the threads of each [`Work`].
     threads: [Arc<Semaphore>; 3],
     /// Held while a change is committed, or decided again.
@@ -88,6 +90,7 @@ impl Schemas {
             quorum,
             channels,
             loss: Mutex::default(),
+            is_finalized: AtomicBool::new(false),
             threads: std::array::from_fn(|_| Arc::new(Semaphore::new(MAX_THREADS))),
             changing: tokio::sync::Mutex::default(),
             proofs: lead::Proofs::default(),
@@ -106,6 +109,7 @@ impl Schemas {
         });
         let known = *self.loss.lock();
         *self.loss.lock() = seen.map(|seen| known.filter(|known| known.is(seen)).unwrap_or(seen));
+        self.is_finalized.store(image.has_confluent_schema_ids(), Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }
 

@@ -1,5 +1,6 @@
 //! A schema of any format, with all that a registry and its clients ask of it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 
@@ -267,10 +268,16 @@ impl Definition {
     }
 
     /// The full name of a Protobuf message whose nested messages get different indexes from different
-    /// clients. The text has a `map<K, V>` before a nested message, and only some clients count its entry.
+    /// clients. The text has a `map<K, V>` before one of several, and only some clients count its entry.
     pub fn index_ambiguity(&self) -> Option<String> {
         let Types::Protobuf(schema) = &self.types else { return None };
         schema.index_ambiguity.clone()
+    }
+
+    /// The indexes by which records name nested Protobuf messages. Two texts must agree on them to share an id.
+    pub fn nested_indexes(&self) -> BTreeMap<&str, usize> {
+        let Types::Protobuf(schema) = &self.types else { return BTreeMap::new() };
+        protobuf::nested_indexes(schema)
     }
 
     /// The messages at the top of a Protobuf file; none for other schemas.

@@ -19,6 +19,8 @@ mod tree;
 mod validate;
 mod wire;
 
+use std::collections::BTreeMap;
+
 pub use self::compatible::cannot_read;
 pub use self::encode::{encode, encode_named};
 pub use self::file::{File, Given};
@@ -109,6 +111,19 @@ pub fn write_indexes(
     }
     indexes.into_iter().for_each(|index| write_signed(index as i64, bytes));
     Ok(())
+}
+
+/// The nested messages that need an index to be told apart, each with that index.
+pub fn nested_indexes(schema: &Schema) -> BTreeMap<&str, usize> {
+    let mut indexes = BTreeMap::new();
+    for outer in &schema.messages {
+        let nested = outer.nested.iter().map(|id| &schema.messages[*id]).enumerate();
+        let written = Vec::from_iter(nested.filter(|(_, inner)| !inner.is_map_entry));
+        if written.len() > 1 {
+            indexes.extend(written.into_iter().map(|(index, inner)| (&*inner.full_name, index)));
+        }
+    }
+    indexes
 }
 
 /// Follows the indexes from the top of the file to a nested message. No index means the first.

@@ -90,6 +90,10 @@ pub(crate) const SCHEMA_REGISTRY: i16 = 9;
 /// storing the number, so only the operator or a new cluster raises it.
 pub(crate) const NUMBERED_ERASURES: i16 = 10;
 
+/// The level of [`RECORDS_FEATURE`] at which the schema registry gives ids by Confluent's rule. A broker of 0.4.0
+/// would give the same texts other ids when it leads the registry.
+pub(crate) const CONFLUENT_SCHEMA_IDS: i16 = NUMBERED_ERASURES;
+
 /// The name of [`FeatureRange::witness`].
 pub(crate) const WITNESS: &str = "millrace.witness";
 

@@ -27,7 +27,8 @@ use millrace_model::{
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{ReplicationSettings, Resource, ResourceKind};
 use crate::feature::{
-    EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VERIFIED_REPLICAS,
+    CONFLUENT_SCHEMA_IDS, EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES,
+    VERIFIED_REPLICAS,
 };
 use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
@@ -128,6 +129,11 @@ impl Image {
     /// Whether one record may change many partitions.
     pub(crate) fn shares_states(&self) -> bool {
         self.feature(RECORDS_FEATURE) >= SHARED_STATES
+    }
+
+    /// Whether new schemas get their ids by Confluent's rule. Once true, it stays true.
+    pub fn has_confluent_schema_ids(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= CONFLUENT_SCHEMA_IDS
     }
 
     /// The highest level of records below [`SHARED_STATES`] that the cluster has used.

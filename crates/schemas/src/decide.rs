@@ -31,6 +31,8 @@ pub struct Circumstances {
     pub max_bytes: usize,
     /// The last event in which the topic may have lost records.
     pub loss: Option<Loss>,
+    /// False while a broker of 0.4.0 may still become the leader, which must then give the same ids (SCHEMA-10).
+    pub is_finalized: bool,
 }
 
 /// A reply, which holds once its records are committed.
@@ -49,6 +51,7 @@ struct Draft<'a> {
     body: &'a str,
     access: Access<'a>,
     max_bytes: usize,
+    is_finalized: bool,
     records: Vec<Record>,
     change: Option<String>,
 }
@@ -75,6 +78,7 @@ fn decide_call(registry: &Registry, call: &Call, circumstances: Circumstances) -
         body: call.body.trim_start_matches('\u{feff}'),
         access: Access::new(call.rights.as_ref()),
         max_bytes: circumstances.max_bytes,
+        is_finalized: circumstances.is_finalized,
         records: Vec::new(),
         change: None,
     };

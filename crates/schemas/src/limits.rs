@@ -84,8 +84,11 @@ pub const MAX_LISTED_PROBLEMS: usize = 100_000;
 /// The versions of Millrace 0.4.0 that `doctor` is told about.
 pub const MAX_LISTED_CONFLICTS: usize = 1_000;
 
-/// The contexts with a subject of one name that a look-up searches. It parses the schema for each of them.
-pub const MAX_SEARCHED_CONTEXTS: usize = 100;
+/// A look-up parses its schema once for each context with a subject of that name, until it has parsed so many bytes.
+pub const SEARCHED_CONTEXT_BYTES: usize = 1 << 20;
+
+/// A schema counts at least so many of those bytes.
+pub const LEAST_SCHEMA_BYTES: usize = 8 << 10;
 
 /// A check that has taken this long on a thread that serves sockets goes on on another thread.
 pub const INLINE_CHECK_TIME: Duration = Duration::from_millis(2);

@@ -237,6 +237,7 @@ impl StoredVersion {
             owner: self.millrace_owner.as_deref().and_then(parse_guid),
             origin: self.millrace_origin.unwrap_or(unnamed_origin),
             identity: OnceLock::new(),
+            legacy_identity: OnceLock::new(),
         })
     }
 }

@@ -184,6 +184,11 @@ impl Registry {
         found
     }
 
+    /// The versions with this id, by context and subject.
+    pub(crate) fn with_id_anywhere(&self, id: i32) -> impl Iterator<Item = &Version> {
+        self.indexed(&self.by_id, id)
+    }
+
     /// The versions that a GUID finds. Those that are served with this GUID come first.
     pub(crate) fn with_guid(&self, guid: u128) -> impl Iterator<Item = &Version> {
         let all = || self.indexed(&self.by_guid, guid);

@@ -7,7 +7,7 @@ use millrace_decode::{Definition, SchemaId, SchemaType};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::annotation::{self, metadata_content, rules_content};
+use crate::annotation::{self, SEPARATOR, metadata_content, rules_content};
 use crate::limits::ENTRY_BYTES;
 use crate::subject::Subject;
 
@@ -49,6 +49,8 @@ pub struct Version {
     pub origin: Origin,
     /// Set once a decision has parsed the schema; `None` if the schema does not parse.
     pub identity: OnceLock<Option<Identity>>,
+    /// The digest of [`Definition::legacy_identity`], likewise.
+    pub legacy_identity: OnceLock<Option<u128>>,
 }
 
 /// Who has given a version its id, which decides the texts that find the version (SCHEMA-10).
@@ -57,9 +59,10 @@ pub struct Version {
 pub enum Origin {
     /// This registry, by Confluent's rule.
     Registered,
-    /// Another registry. The version was adopted or imported.
+    /// Another registry, from which the version was adopted or imported. A later version in a subject of 0.4.0
+    /// counts as such too, since the subject's producers rely on their spelling being found.
     Adopted,
-    /// Millrace 0.4.0.
+    /// Millrace 0.4.0, or this release before the upgrade was finalized.
     Legacy,
 }
 
@@ -68,8 +71,8 @@ pub enum Origin {
 pub struct Identity {
     /// The digest of [`Definition::identity`].
     pub exact: u128,
-    /// The digest of [`Definition::legacy_identity`].
-    pub legacy: u128,
+    /// The digest of [`Definition::nested_indexes`].
+    pub indexes: u128,
     /// A Protobuf message whose nested messages are numbered differently by different clients.
     pub ambiguous_message: Option<String>,
 }
@@ -78,7 +81,7 @@ impl Identity {
     pub fn of(definition: &Definition) -> Identity {
         Identity {
             exact: digest(&definition.identity()),
-            legacy: digest(&definition.legacy_identity()),
+            indexes: digest(&format!("{:?}", definition.nested_indexes())),
             ambiguous_message: definition.index_ambiguity(),
         }
     }
@@ -94,7 +97,7 @@ impl Reference {
 impl Schema {
     /// The GUID that Confluent's registry gives this schema (SCHEMA-9).
     pub fn guid(&self) -> u128 {
-        let (metadata, rules) = self.annotations();
+        let (metadata, rules) = self.joined_annotations("");
         self.hash([(1, metadata.as_deref()), (1, rules.as_deref())])
     }
 
@@ -112,9 +115,14 @@ impl Schema {
 
     /// The content of the metadata and of the rules, whatever their spelling.
     pub fn annotations(&self) -> (Option<String>, Option<String>) {
+        self.joined_annotations(SEPARATOR)
+    }
+
+    fn joined_annotations(&self, separator: &str) -> (Option<String>, Option<String>) {
         let metadata = self.metadata.as_deref().map(annotation::parse);
         let rule_set = self.rule_set.as_deref().map(annotation::parse);
-        (metadata.as_ref().map(metadata_content), rule_set.as_ref().map(rules_content))
+        let metadata = metadata.map(|metadata| metadata_content(&metadata, separator));
+        (metadata, rule_set.map(|rule_set| rules_content(&rule_set, separator)))
     }
 
     /// Each annotation comes with the byte that precedes it.

@@ -16,8 +16,9 @@ use crate::settings::{Config, Level, Policy, unsupported};
 use crate::subject::Subject;
 
 /// What answers differently from Confluent's registry, whatever the topic holds.
-pub const GENERAL_DIFFERENCES: [&str; 4] = [
-    "Another spelling of an adopted schema finds the adopted version, where Confluent's registry would add a version.",
+pub const GENERAL_DIFFERENCES: [&str; 5] = [
+    "Another spelling of an adopted schema finds the adopted version, where Confluent's registry would add a version. The two must number their nested Protobuf messages alike.",
+    "Answers have no field ts, and may have further fields. Lists are sorted, and format=serialized gives an equivalent descriptor with other bytes.",
     "There are no routes for exporters, tags, associations or encryption keys, and format=ignore_extensions is refused.",
     "The other registry's properties file is not read. If it sets schema.compatibility.level or schema.validate.new.schemas, set them with PUT /config.",
     "Without logins, the port answers 403 to host names that millrace.gateway.http.allowed.hosts does not list.",

@@ -22,6 +22,7 @@ struct Bench {
     principal: Option<String>,
     max_bytes: Option<usize>,
     loss: Option<Loss>,
+    is_upgrading: bool,
 }
 
 impl Bench {
@@ -61,8 +62,11 @@ impl Bench {
 
     fn ask(&mut self, question: &Question) -> Reply {
         let registry = self.request(Request::Read).unwrap();
-        let circumstances =
-            Circumstances { max_bytes: self.max_bytes.unwrap_or(usize::MAX), loss: self.loss };
+        let circumstances = Circumstances {
+            max_bytes: self.max_bytes.unwrap_or(usize::MAX),
+            loss: self.loss,
+            is_finalized: !self.is_upgrading,
+        };
         let Decision { reply, records } =
             decide(&registry, &Question::decode(&question.encode()).unwrap(), circumstances);
         self.request(Request::Change { revision: registry.revision, records }).unwrap();

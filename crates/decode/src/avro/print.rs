@@ -165,7 +165,7 @@ impl<'a> Printer<'a> {
             });
             self.text.push_str(&number.to_string());
         } else if let Some(namespace) = self.defined.get(&name.first) {
-            write_string(&relative((namespace, split_name(&name.full).1), outer), &mut self.text);
+            write_string(&relative(namespace, split_name(&name.full).1, outer), &mut self.text);
         } else {
             self.definition(id, outer, depth)?;
         }
@@ -351,7 +351,8 @@ impl<'a> Printer<'a> {
             if is_identity {
                 alias
             } else {
-                relative(split_within(&alias, printed_namespace), printed_namespace)
+                let (namespace, name) = split_within(&alias, printed_namespace);
+                relative(namespace, name, printed_namespace)
             }
         });
     }
@@ -401,7 +402,7 @@ impl<'a> Printer<'a> {
 }
 
 /// How a name is written within the namespace `outer`.
-fn relative((namespace, name): (&str, &str), outer: &str) -> String {
+fn relative(namespace: &str, name: &str, outer: &str) -> String {
     let is_reserved = PRIMITIVES.contains(&name) || COMPLEX_TYPES.contains(&name);
     if namespace.is_empty() || namespace == outer && !is_reserved {
         name.to_owned()

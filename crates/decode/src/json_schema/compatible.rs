@@ -169,7 +169,9 @@ impl<'a> Check<'a> {
             let mut failures = Vec::new();
             for split in attempts {
                 let verdict = match (split, group) {
-                    (Some(split), _) => check.follows_in_each_case(read, group, given, split),
+                    (Some((part, split)), _) => {
+                        check.follows_in_each_case(read, group, given, part, split)
+                    }
                     (None, None) => check.keywords(read, given),
                     (None, Some(Group::If)) => check.conditional(read, given),
                     (None, Some(group)) => check.chooses(read, group, given),
@@ -190,7 +192,8 @@ impl<'a> Check<'a> {
         read: Subschema<'a>,
         group: Option<Group>,
         given: &Given<'a>,
-        (part, split): (Subschema<'a>, Group),
+        part: Subschema<'a>,
+        split: Group,
     ) -> Verdict<'a> {
         let cases = if split == Group::If { 2 } else { part.group(split).len() };
         for position in 0..cases {

@@ -249,7 +249,13 @@ fn texts_of_the_previous_release_count_as_before_and_name_their_ambiguity() {
     assert_eq!(printed.index_ambiguity().as_deref(), Some("Order"));
     assert_eq!(stored(ORDER).index_ambiguity().as_deref(), Some("Order"));
     let sent = define(Protobuf, &descriptor(ORDER));
-    for text in [sent.text(), "message M { message N {} map<bool, N> m = 1; }"] {
+    assert_ne!(sent.nested_indexes(), stored(ORDER).nested_indexes());
+    let map_last = "message M { message N {} message O {} map<bool, N> m = 1; }";
+    assert_eq!(
+        define(Protobuf, &descriptor(&format!("syntax = 'proto3'; {map_last}"))).nested_indexes(),
+        stored(map_last).nested_indexes()
+    );
+    for text in [sent.text(), map_last, "message M { map<bool, N> m = 1; message N {} }"] {
         assert_eq!(stored(text).index_ambiguity(), None);
     }
 }

@@ -1,5 +1,7 @@
 //! The schema in the body of a call.
 
+use std::cell::OnceCell;
+
 use millrace_decode::limits::MAX_REFERENCES;
 use millrace_decode::{Definition, Referenced, SchemaType};
 use serde::Deserialize;
@@ -11,7 +13,7 @@ use crate::annotation::stored_text;
 use crate::limits::{MAX_ANNOTATION_BYTES, MAX_NAME_BYTES};
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::{missing_reference, too_many_references};
-use crate::schema::{Identity, Reference, Schema};
+use crate::schema::{Identity, Reference, Schema, digest};
 use crate::subject::Subject;
 
 const EXAMPLE: &str = r#"{"schemaType": "AVRO", "schema": "{\"type\": \"string\"}"}"#;
@@ -22,6 +24,7 @@ pub struct Candidate {
     pub schema: Schema,
     pub definition: Definition,
     pub identity: Identity,
+    legacy_identity: OnceCell<u128>,
     /// The text as the caller has sent it.
     pub sent_text: String,
     /// Why it cannot be a new version. An adopted or imported version may have the same flaw.
@@ -51,6 +54,13 @@ struct Body<'a> {
     version: Option<i32>,
 }
 
+impl Candidate {
+    /// The digest of [`Definition::legacy_identity`].
+    pub fn legacy_identity(&self) -> u128 {
+        *self.legacy_identity.get_or_init(|| digest(&self.definition.legacy_identity()))
+    }
+}
+
 impl Draft<'_> {
     /// Reads and parses the schema of the body, for this subject.
     pub(super) fn candidate(&mut self, subject: &Subject) -> Result<Candidate> {
@@ -64,7 +74,7 @@ impl Draft<'_> {
         let mut schema = self.sent_schema(subject, body, id.is_none())?;
         self.settle_references(subject, &mut schema.references)?;
         let config = self.registry.config_of(subject);
-        let sent_text = schema.text.clone();
+        let sent_text = schema.text.trim_start_matches('\u{feff}').to_owned();
         let sent_references = schema.references.clone();
         let references = referenced(self.registry.resolve(subject, &sent_references)?);
         let (definition, flaw) = parse(schema.kind, &sent_text, &references)?;
@@ -75,15 +85,24 @@ impl Draft<'_> {
             schema.references.sort();
             schema.references.dedup();
             let normal = Definition::parse_stored(schema.kind, &schema.text, &references)?;
-            identity = Identity { legacy: identity.legacy, ..Identity::of(&normal) };
+            identity.exact = digest(&normal.identity());
         } else if id.is_none() || is_descriptor {
             // An import keeps its text, and so its GUID.
-            definition.text().clone_into(&mut schema.text);
+            let keeps_spelling = !self.is_finalized
+                && !is_descriptor
+                && needs_own_spelling(&definition, &references)?;
+            let text = if keeps_spelling { sent_text.as_str() } else { definition.text() };
+            text.clone_into(&mut schema.text);
+            if flaw.is_some() {
+                // Nothing has checked yet that the printed text can be read.
+                Definition::parse_stored(schema.kind, &schema.text, &references)?;
+            }
         }
         Ok(Candidate {
             schema,
             definition,
             identity,
+            legacy_identity: OnceCell::new(),
             sent_text,
             flaw: flaw.filter(|_| config.validate_new_schemas != Some(false)),
             id,
@@ -155,6 +174,15 @@ impl Draft<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a broker of 0.4.0 gives a schema the same id only if it is stored as it was sent. That release
+/// compares the texts of Protobuf across subjects, and Avro's attributes that the canonical text drops.
+fn needs_own_spelling(definition: &Definition, references: &[Referenced]) -> Result<bool> {
+    let kind = definition.kind();
+    Ok(kind == SchemaType::Protobuf
+        || Definition::parse_stored(kind, definition.text(), references)?.legacy_identity()
+            != definition.legacy_identity())
 }
 
 /// The schema, and the reason if only a stored version may be like it.

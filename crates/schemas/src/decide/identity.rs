@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::candidate::Candidate;
 use super::{Draft, definition_of};
-use crate::annotation::metadata_finds;
+use crate::annotation::Metadata;
 use crate::limits::MAX_LISTED_CONFLICTS;
-use crate::schema::{Identity, Origin, Version, without_empty};
+use crate::schema::{Identity, Origin, Schema, Version, digest, without_empty};
 
 impl<'a> Draft<'a> {
     /// The version among `versions` that has the candidate's schema.
@@ -24,26 +24,49 @@ impl<'a> Draft<'a> {
         self.find_respelled(candidate, from(Origin::Legacy))
             .or_else(|| self.find_exact(candidate, versions, false))
             .or_else(|| self.find_exact(candidate, versions, true))
-            .or_else(|| self.find_safely_respelled(candidate, from(Origin::Adopted)))
+            .or_else(|| {
+                let has_same_indexes = |old: &&Version| {
+                    self.identity(old).is_some_and(|old| old.indexes == candidate.identity.indexes)
+                };
+                self.find_respelled(candidate, from(Origin::Adopted).filter(has_same_indexes))
+            })
     }
 
     /// A version of any subject in the context whose id a new version with this schema must share.
     pub(super) fn twin(&self, candidate: &Candidate) -> Option<&'a Version> {
-        let subject = &self.route.subject;
         let schema = &candidate.schema;
-        let in_context = |version: &&Version| version.subject.context == subject.context;
-        let legacy_keys = || {
-            let keys = self.legacy_versions().filter(in_context).filter(|old| old.subject.is_key());
-            keys.filter(|old| old.schema.annotations() == schema.annotations())
-        };
-        // Equal keys of a new topic and of an old one must have equal bytes.
-        let legacy = subject.is_key().then(|| self.find_safely_respelled(candidate, legacy_keys()));
-        legacy.flatten().or_else(|| {
-            let mut same = self.registry.with_guid(schema.guid()).filter(in_context);
-            let twin = same.find(|version| version.schema.is_same(schema))?;
-            let holders = self.registry.with_id(&subject.context, twin.id);
+        let context = &self.route.subject.context;
+        self.legacy_twin(candidate).or_else(|| {
+            let mut same = self.registry.with_guid(schema.guid());
+            let twin =
+                same.find(|old| old.subject.context == *context && old.schema.is_same(schema))?;
+            let holders = self.registry.with_id(context, twin.id);
             holders.iter().all(|holder| holder.schema.is_same(schema)).then_some(twin)
         })
+    }
+
+    /// The version whose id 0.4.0 would give this schema, so that equal keys of a new topic and of an old one
+    /// have equal bytes. Beyond the text as it was sent, only the subject itself and the subjects of keys are
+    /// searched, because each version must be parsed.
+    fn legacy_twin(&self, candidate: &Candidate) -> Option<&'a Version> {
+        let subject = &self.route.subject;
+        let as_sent = Schema { text: candidate.sent_text.clone(), ..candidate.schema.clone() };
+        let annotations = as_sent.annotations();
+        let keys = self.legacy_versions().take_while(|_| subject.is_key());
+        let near = (keys.filter(|old| old.subject.is_key()))
+            .chain(self.registry.versions_of(subject, true))
+            .chain(self.registry.with_guid(as_sent.guid()));
+        // An ambiguous version that is deleted was given up, as doctor advises.
+        let is_given_up = |old: &Version| {
+            old.is_deleted && self.identity(old).is_some_and(|old| old.ambiguous_message.is_some())
+        };
+        let usable = near.filter(|old| {
+            old.origin == Origin::Legacy
+                && old.subject.context == subject.context
+                && old.schema.annotations() == annotations
+                && !is_given_up(old)
+        });
+        self.find_respelled(candidate, usable)
     }
 
     /// The versions of 0.4.0 whose ids disagree with today's rule in a way that can harm, for `doctor`.
@@ -52,8 +75,11 @@ impl<'a> Draft<'a> {
         let mut first_keys = BTreeMap::new();
         for version in self.legacy_versions().filter(|version| !version.is_deleted) {
             let schema = &version.schema;
-            let has_map = schema.kind == SchemaType::Protobuf && schema.text.contains("map");
-            if !(has_map || version.subject.is_key()) || !self.access.sees(&version.subject) {
+            let may_be_ambiguous = schema.kind == SchemaType::Protobuf
+                && (schema.text.contains("map") || schema.text.contains("group"));
+            if !(may_be_ambiguous || version.subject.is_key())
+                || !self.access.sees(&version.subject)
+            {
                 continue;
             }
             let Some(identity) = self.identity(version) else { continue };
@@ -62,7 +88,8 @@ impl<'a> Draft<'a> {
                 conflict["ambiguousMessage"] = message.as_str().into();
                 conflicts.push(conflict);
             } else if version.subject.is_key() {
-                let same = (&version.subject.context, identity.exact, &schema.references);
+                let same =
+                    (&version.subject.context, self.legacy_identity(version), &schema.references);
                 let first = *first_keys.entry((same, schema.annotations())).or_insert(version);
                 if first.id != version.id && first.subject != version.subject {
                     conflict["sameAs"] =
@@ -83,12 +110,13 @@ impl<'a> Draft<'a> {
     ) -> Option<&'a Version> {
         let sent = &candidate.schema;
         let metadata = sent.metadata.as_deref().filter(|_| inherits || candidate.has_own_metadata);
+        let sent_metadata = Metadata::of(metadata);
         let rules = sent.annotations().1.filter(|_| inherits || candidate.has_own_rules);
         // Java's Avro serializer sends no references, and writes the referenced types out.
         let alike = Vec::from_iter(versions.iter().copied().filter(|old| {
             old.schema.kind == sent.kind
                 && (sent.references.is_empty() || old.schema.references == sent.references)
-                && metadata_finds(metadata, old.schema.metadata.as_deref(), old.number)
+                && sent_metadata.finds(&Metadata::of(old.schema.metadata.as_deref()), old.number)
                 && old.schema.annotations().1 == rules
         }));
         let is_equal = |old: &&Version| {
@@ -118,26 +146,12 @@ impl<'a> Draft<'a> {
                 && agree(candidate.has_own_rules, &sent.rule_set, &schema.rule_set)
         }));
         let last = |test: &dyn Fn(&&Version) -> bool| alike.iter().copied().rfind(test);
-        let is_respelled = |old: &&Version| {
-            self.identity(old).is_some_and(|known| known.legacy == candidate.identity.legacy)
-        };
+        let is_respelled =
+            |old: &&Version| self.legacy_identity(old) == Some(candidate.legacy_identity());
         last(&|old| old.schema.text == candidate.sent_text)
-            .or_else(|| last(&|old| old.schema.text == sent.text))
+            .or_else(|| last(&|old| old.schema.text == sent.text && is_respelled(old)))
             .or_else(|| last(&|old| is_respelled(old) && self.has_identity(old, candidate)))
             .or_else(|| last(&is_respelled))
-    }
-
-    /// As [`Draft::find_respelled`], unless the two spellings may number their nested messages differently.
-    fn find_safely_respelled(
-        &self,
-        candidate: &Candidate,
-        versions: impl Iterator<Item = &'a Version>,
-    ) -> Option<&'a Version> {
-        self.find_respelled(candidate, versions).filter(|old| {
-            let is_clear = |identity: &Identity| identity.ambiguous_message.is_none();
-            old.schema.text == candidate.sent_text
-                || (is_clear(&candidate.identity) && self.identity(old).is_some_and(is_clear))
-        })
     }
 
     fn legacy_versions(&self) -> impl Iterator<Item = &'a Version> + use<'a> {
@@ -146,6 +160,12 @@ impl<'a> Draft<'a> {
 
     fn has_identity(&self, version: &Version, candidate: &Candidate) -> bool {
         self.identity(version).is_some_and(|known| known.exact == candidate.identity.exact)
+    }
+
+    fn legacy_identity(&self, version: &Version) -> Option<u128> {
+        *version.legacy_identity.get_or_init(|| {
+            definition_of(self.registry, version).ok().map(|old| digest(&old.legacy_identity()))
+        })
     }
 
     /// `None` for a version that does not parse, which is like no other.

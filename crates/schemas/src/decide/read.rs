@@ -73,12 +73,10 @@ impl<'a> Draft<'a> {
 
     /// The versions with an id in the first context in which the subject has that id, or else in the subject's context.
     fn uses_of_id(&self, id: i32, subject: &Subject) -> Vec<&'a Version> {
-        let mut namesakes = self.registry.namesakes(subject).into_iter();
-        let own = namesakes.find_map(|namesake| {
-            let uses = self.registry.with_id(&namesake.context, id);
-            uses.iter().any(|version| version.subject == namesake).then_some(uses)
-        });
-        own.unwrap_or_else(|| self.registry.with_id(&subject.context, id))
+        let is_plain = subject.context.is_empty();
+        let mut everywhere = self.registry.with_id_anywhere(id).take_while(|_| is_plain);
+        let namesake = everywhere.find(|version| version.subject.name == subject.name);
+        self.registry.with_id(&namesake.map_or(subject, |version| &version.subject).context, id)
     }
 
     /// The first of these versions that the caller may read.

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Draft;
 use super::candidate::Candidate;
 use crate::annotation::{has_version, with_version};
-use crate::limits::MAX_SEARCHED_CONTEXTS;
+use crate::limits::{LEAST_SCHEMA_BYTES, SEARCHED_CONTEXT_BYTES};
 use crate::record::Record;
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::missing_reference;
@@ -18,7 +18,8 @@ impl Draft<'_> {
     pub(super) fn look_up(&mut self) -> Result<Value> {
         let with_deleted = self.route.flag("deleted")?;
         let subjects = self.registry.namesakes(&self.route.subject);
-        for subject in subjects.iter().take(MAX_SEARCHED_CONTEXTS) {
+        let affordable = 2 + SEARCHED_CONTEXT_BYTES / self.body.len().max(LEAST_SCHEMA_BYTES);
+        for subject in subjects.iter().take(affordable) {
             let versions = Vec::from_iter(self.registry.versions_of(subject, with_deleted));
             if versions.is_empty() {
                 continue;
@@ -117,7 +118,7 @@ impl Draft<'_> {
         if let Some(twin) = self.twin(&candidate) {
             // With a text or a GUID of 0.4.0, the version needs that release's rules to be found again.
             let is_equal = twin.guid == candidate.schema.guid();
-            let origin = if is_equal { Origin::Registered } else { twin.origin };
+            let origin = if is_equal { self.new_origin() } else { twin.origin };
             return Ok(Version { origin, ..self.copy_of(twin, number) });
         }
         let id = self.registry.next_id(&subject.context);
@@ -152,6 +153,18 @@ impl Draft<'_> {
         Ok(self.copy_of(self.find_same(&candidate, &holders).ok_or_else(taken)?, number))
     }
 
+    /// The origin of a version that is registered now (SCHEMA-10).
+    fn new_origin(&self) -> Origin {
+        let mut earlier = self.registry.versions_of(&self.route.subject, true);
+        if !self.is_finalized {
+            Origin::Legacy
+        } else if earlier.any(|version| version.origin == Origin::Legacy) {
+            Origin::Adopted
+        } else {
+            Origin::Registered
+        }
+    }
+
     fn next_number(&self) -> Result<i32> {
         let last = self.registry.versions_of(&self.route.subject, true).next_back();
         let next = last.map_or(0, |version| version.number).checked_add(1);
@@ -170,7 +183,7 @@ impl Draft<'_> {
 
     fn version_of(&self, candidate: Candidate, id: i32, number: i32) -> Version {
         Version {
-            origin: if candidate.id.is_some() { Origin::Adopted } else { Origin::Registered },
+            origin: if candidate.id.is_some() { Origin::Adopted } else { self.new_origin() },
             subject: self.route.subject.clone(),
             number,
             id,
@@ -178,7 +191,8 @@ impl Draft<'_> {
             schema: Arc::new(candidate.schema),
             is_deleted: false,
             owner: self.access.owner(),
-            identity: OnceLock::from(Some(candidate.identity)),
+            identity: OnceLock::new(),
+            legacy_identity: OnceLock::new(),
         }
     }
 

@@ -5,14 +5,17 @@ use super::*;
 const KEY_FILE: &str = "syntax = \"proto3\"; // The key.\nmessage Key { string id = 1; }";
 const KEY_RESPELLED: &str = "syntax = \"proto3\";\r\nmessage Key {\r\n string id = 1;\r\n}";
 const EVENT_FILE: &str = "syntax = \"proto3\"; message Event { map<string, string> labels = 1; message Created {} message Cancelled {} }";
+const EVENT_REORDERED: &str = "syntax = \"proto3\"; message Event { message Created {} message Cancelled {} map<string, string> labels = 1; }";
 
-/// Appends version 1 of a subject. A record of 0.4.0 has a GUID, and one of another registry has none.
+/// Appends the next version of a subject. A record of 0.4.0 has a GUID, and one of another registry has none.
 fn store(bench: &mut Bench, subject: &str, id: i32, mut value: Value, has_guid: bool) {
+    let latest = bench.call(&format!("GET /subjects/{subject}/versions/latest"));
+    let version = latest["version"].as_i64().unwrap_or(0) + 1;
     value["id"] = id.into();
     if has_guid {
         value["guid"] = format!("{id:032x}").into();
     }
-    let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1});
+    let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version});
     bench.append((key.to_string().into(), Some(value.to_string().into())));
 }
 
@@ -41,14 +44,9 @@ fn a_text_keeps_the_id_that_it_had_in_its_subject() {
 fn only_a_version_of_the_release_is_found_with_any_metadata_before_an_exact_one() {
     for (has_guid, wanted) in [(true, 2), (false, 1)] {
         let mut bench = Bench::default();
-        let mut value =
-            json!({"id": 2, "schema": "\"int\"", "metadata": {"properties": {"a": "b"}}});
         store(&mut bench, "a", 1, json!({"schema": "\"int\""}), has_guid);
-        if has_guid {
-            value["guid"] = format!("{:032x}", 2).into();
-        }
-        let key = r#"{"keytype":"SCHEMA","subject":"a","version":2}"#;
-        bench.append((key.into(), Some(value.to_string().into())));
+        let value = json!({"schema": "\"int\"", "metadata": {"properties": {"a": "b"}}});
+        store(&mut bench, "a", 2, value, has_guid);
         assert_eq!(bench.register("a", "\"int\"")["id"], wanted);
     }
 }
@@ -81,7 +79,7 @@ fn ids_that_can_harm_are_listed_until_the_advice_is_followed() {
     assert_eq!(id_of(&mut bench, "b-key", &protobuf(KEY_FILE)), 2);
     assert_eq!(id_of(&mut bench, "c-value", &protobuf(EVENT_FILE)), 3);
     bench.call("DELETE /subjects/c-value/versions/1");
-    assert_eq!(id_of(&mut bench, "c-value", &protobuf(EVENT_FILE)), 5);
+    assert_eq!(id_of(&mut bench, "c-value", &protobuf(EVENT_REORDERED)), 5);
     assert_eq!(bench.call("GET /schemas/ids/3")["schema"], EVENT_FILE);
     assert!(has(&bench.call("GET /v1/conflicts"), &json!([wanted[0]])));
 }
@@ -101,4 +99,102 @@ fn a_version_with_metadata_is_found_by_the_guids_of_both_registries() {
         bench.call("DELETE /subjects/a/versions/1");
         bench.compact();
     }
+}
+
+#[test]
+fn two_versions_whose_canonical_texts_are_equal_today_keep_their_ids() {
+    let record = |kind: Value| json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]});
+    let schemas = [record(json!("int")), record(json!({"type": "int", "doc": "x"}))];
+    let mut bench = Bench::default();
+    let first = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int"}]}"#;
+    store(&mut bench, "a", 1, json!({"schema": first}), true);
+    store(&mut bench, "a", 2, json!({"schema": schemas[1].to_string()}), true);
+    for (id, schema) in (1..).zip(schemas) {
+        assert_eq!(bench.register("a", &format!("{schema:#}"))["id"], id);
+    }
+}
+
+#[test]
+fn a_later_version_in_a_subject_of_the_release_is_found_in_any_spelling() {
+    let file = "syntax = \"proto3\"; package p; message Key { string id = 1; Key next = 2; }";
+    let qualified = protobuf(&file.replace("Key next", ".p.Key next"));
+    let mut bench = Bench::default();
+    store(
+        &mut bench,
+        "old-value",
+        1,
+        protobuf("syntax = \"proto3\"; package p; message Key {}"),
+        true,
+    );
+    for subject in ["old-value", "new-value"] {
+        assert_eq!(id_of(&mut bench, subject, &protobuf(file)), 2);
+    }
+    bench.compact();
+    assert_eq!(id_of(&mut bench, "old-value", &qualified), 2);
+    assert_eq!(id_of(&mut bench, "new-value", &qualified), 3);
+}
+
+#[test]
+fn a_respelling_finds_an_adopted_version_only_with_the_same_indexes() {
+    let entry =
+        "message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }";
+    let event = |parts: [&str; 2]| {
+        let inner = parts.join(" ");
+        protobuf(&format!(
+            "syntax = \"proto3\"; message Event {{ repeated LabelsEntry labels = 1; {inner} }}"
+        ))
+    };
+    let nested = "message Created {} message Cancelled {}";
+    let mut bench = Bench::default();
+    store(&mut bench, "a", 1, protobuf(EVENT_FILE), false);
+    assert_eq!(id_of(&mut bench, "a", &event([nested, entry])), 1);
+    assert_eq!(id_of(&mut bench, "a", &event([entry, nested])), 2);
+}
+
+#[test]
+fn a_file_of_the_release_keeps_its_id_in_another_subject_and_after_a_soft_deletion() {
+    let mut bench = Bench::default();
+    let guid = format!("{:032x}", schema::digest(KEY_FILE));
+    store(
+        &mut bench,
+        "a",
+        1,
+        json!({"schemaType": "PROTOBUF", "schema": KEY_FILE, "guid": guid}),
+        false,
+    );
+    assert_eq!(id_of(&mut bench, "b", &protobuf(KEY_FILE)), 1);
+    bench.call("DELETE /subjects/a");
+    assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_RESPELLED)), 1);
+    assert_eq!(id_of(&mut bench, "c", &protobuf(KEY_RESPELLED)), 2);
+}
+
+#[test]
+fn before_the_upgrade_is_finalized_versions_are_stored_so_that_the_release_finds_them() {
+    let documented =
+        r#"{"type":"record","name":"R","fields":[{"name":"a","type":{"type":"int","doc":"x"}}]}"#;
+    let mut bench = Bench { is_upgrading: true, ..Bench::default() };
+    assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_FILE)), 1);
+    assert_eq!(bench.call("GET /schemas/ids/1")["schema"], KEY_FILE);
+    assert_eq!(bench.register("b", documented)["schema"], documented);
+    assert_eq!(bench.register("c", r#"{ "type": "int" }"#)["schema"], "\"int\"");
+    bench.is_upgrading = false;
+    bench.compact();
+    assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_RESPELLED)), 1);
+    assert_eq!(bench.register("b", documented)["id"], 2);
+}
+
+/// `release_0_4_0.jsonl` has the records that release 0.4.0 wrote to `_schemas`, and then calls with its answers.
+#[test]
+fn the_topic_of_the_release_gives_the_answers_of_the_release() {
+    let mut bench = Bench::default();
+    for line in include_str!("release_0_4_0.jsonl").lines() {
+        let line: Value = line.parse().unwrap();
+        let Some(call) = line["call"].as_str() else {
+            bench.append((line["key"].to_string().into(), Some(line["value"].to_string().into())));
+            continue;
+        };
+        let answer = bench.call(call);
+        assert!(has(&answer, &line["answer"]), "{line}: {answer}");
+    }
+    assert_eq!(bench.call("GET /schemas/ids/1?fetchMaxId=true")["maxId"], 9);
 }

@@ -157,6 +157,11 @@ async fn get(args: GetArgs, output: Output) -> Result<(), Failure> {
         (None, None) => format!("/subjects/{subject}/versions/latest?warn=true"),
     };
     let version = call(&args.bootstrap, "GET", &path, None).await?;
+    if let Some(found) = version["subject"].as_str().filter(|found| found.starts_with(":."))
+        && args.subject.is_some_and(|asked| asked != found)
+    {
+        eprintln!("Note: this schema is from another context; its subject is {found}.");
+    }
     output.print(text(&version["schema"]).trim_end(), &version);
     Ok(())
 }

@@ -81,10 +81,11 @@ fn keep_names_distinct(fields: &mut [Field]) {
     }
 }
 
-/// The first message in which a message that a field implies precedes a `message` statement.
+/// The first message with several `message` statements, of which one follows a message that a field implies.
 fn index_ambiguity(scope: &str, owner: &tree::Message) -> Option<String> {
     let is_statement = |inner: &&tree::Message| inner.origin == Origin::Statement;
-    if owner.messages.iter().skip_while(is_statement).any(|inner| is_statement(&inner)) {
+    let statements = owner.messages.iter().filter(is_statement).count();
+    if statements > 1 && owner.messages.iter().take_while(is_statement).count() < statements {
         return Some(scope.to_owned());
     }
     owner.messages.iter().find_map(|inner| index_ambiguity(&joined(scope, &inner.name), inner))

@@ -86,7 +86,7 @@ fn conflict_finding(conflict: &Value, commands: &Commands) -> Finding {
             .warning(problem)
             .effect("a record of such a nested message can be read as another message; records of top-level messages are not affected")
             .step(
-                "if producers write these nested messages, delete the version softly, register the schema again, and restart the producers. The old id keeps working. In a subject of keys, the new id moves keys to other partitions",
+                "if producers write these nested messages, declare them before the map fields in the .proto file, delete this version softly, and let the producers register the new file. The old id keeps working. In a subject of keys, a new id moves keys to other partitions. Otherwise --ignore schema-ids hides this warning",
                 [commands.line("schemas delete", &deletion)],
             );
     }
