@@ -154,3 +154,14 @@ def test_a_cached_schema_is_not_shown_to_another_user(tmp_path: Path) -> None:
         guest.ok("POST", "/topics/open", {"value_schema": '"long"', **records}, media("avro"))
     finally:
         broker.end()
+
+
+def test_only_readers_take_a_schema_of_another_context(registry: Registry) -> None:
+    staged = registry.register("AVRO", ORDER, ":.stage:staged-value")
+    registry.register("AVRO", "boolean", "unrelated")
+    plain = registry.rest.ok("GET", f"/schemas/ids/{staged}")
+    assert "Another context" in registry.command("produce --topic staged --value-schema latest", LINE, status=1)
+    refusal = registry.command(f"produce --topic staged --value-schema id:{staged}", "not JSON", status=1)
+    assert plain["subject"] in refusal and ":.stage:" not in refusal
+    registry.command("produce --topic staged --value-subject :.stage:staged-value --value-schema latest", LINE)
+    assert registry.command("consume --topic staged --from-beginning --decode --max-messages 1").split() == [LINE]

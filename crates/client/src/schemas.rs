@@ -94,8 +94,10 @@ impl RecordPart {
 /// How a caller names a schema of a subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaChoice {
-    /// The schema may belong to another subject too.
+    /// An id to write with. The schema may belong to another subject of the same context.
     Id(SchemaId),
+    /// The id that a record names. The schema may also belong to a subject of the same name in another context.
+    IdOfRecord(SchemaId),
     /// A version of the subject.
     Version(u32),
     /// A version of the subject, also if it is deleted. Old records may still have it.
@@ -243,7 +245,7 @@ impl Schemas<'_> {
         let header = part.schema_header(record).and_then(|(_, value)| value.as_deref());
         let Some(bytes) = bytes else { return Ok(None) };
         let Some(id) = SchemaId::of(header, bytes) else { return Ok(None) };
-        let schema = self.find(&part.subject(&record.topic), SchemaChoice::Id(id)).await;
+        let schema = self.find(&part.subject(&record.topic), SchemaChoice::IdOfRecord(id)).await;
         // A long integer, such as a timestamp, begins like the id of a schema.
         let may_be_integer = part == RecordPart::Key && bytes.len() == size_of::<i64>();
         match schema.and_then(|schema| Ok(schema.definition.to_json(header, bytes, style)?)) {
@@ -295,7 +297,15 @@ async fn schema_answer(
 ) -> Result<Bytes, SchemaFailure> {
     let versions = format!("/subjects/{}/versions", path_segment(subject));
     match choice {
-        SchemaChoice::Id(id) => by_id(client, subject, *id).await,
+        SchemaChoice::Id(id) => {
+            let answer = by_id(client, subject, *id).await?;
+            let found = parsed(&answer);
+            if has_context(subject) || !found["subject"].as_str().is_some_and(has_context) {
+                return Ok(answer);
+            }
+            by_id(client, "", *id).await
+        }
+        SchemaChoice::IdOfRecord(id) => by_id(client, subject, *id).await,
         SchemaChoice::Version(version) => own_version(client, subject, &version.to_string()).await,
         SchemaChoice::AnyVersion(version) => {
             own_version(client, subject, &format!("{version}?deleted=true")).await
@@ -307,6 +317,11 @@ async fn schema_answer(
             ask(client, "POST", &format!("/subjects/{}", path_segment(subject)), &body).await
         }
     }
+}
+
+/// Whether a subject is outside the default context.
+fn has_context(subject: &str) -> bool {
+    subject.starts_with(":.") && !subject.starts_with(":.:")
 }
 
 /// If a subject lacks a version, the registry may answer with one of the same name in another context.
