@@ -324,8 +324,13 @@ fn has_context(subject: &str) -> bool {
     subject.starts_with(":.") && !subject.starts_with(":.:")
 }
 
-/// If a subject lacks a version, the registry may answer with one of the same name in another context.
-/// The id of that version means another schema in the subject's context, so this refuses it.
+/// Whether a version that the registry has sent belongs to `subject`. If a subject lacks a version, the
+/// registry may answer with one of the same name in another context.
+pub fn is_of_subject(version: &Value, subject: &str) -> bool {
+    version["subject"] == subject.strip_prefix(":.:").unwrap_or(subject)
+}
+
+/// Refuses a version of another context, because its id means another schema in the subject's context.
 async fn own_version(
     client: &ClusterClient,
     subject: &str,
@@ -335,7 +340,7 @@ async fn own_version(
     let answer = ask(client, "GET", &path, "").await?;
     let fields = parsed(&answer);
     match fields["subject"].as_str() {
-        Some(other) if other != subject.strip_prefix(":.:").unwrap_or(subject) => {
+        Some(other) if !is_of_subject(&fields, subject) => {
             let message = format!(
                 "Subject '{subject}' not found, or it lacks this version. Another context has it, as '{other}'."
             );

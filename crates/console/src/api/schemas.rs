@@ -5,7 +5,9 @@
 pub mod changes;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use millrace_client::schemas::{RecordPart, SchemaCache, SchemaChoice, SchemaFailure, Schemas};
+use millrace_client::schemas::{
+    RecordPart, SchemaCache, SchemaChoice, SchemaFailure, Schemas, is_of_subject,
+};
 use millrace_client::{ClientError, ClusterClient, path_segment};
 use serde_json::{Value, json};
 
@@ -176,12 +178,6 @@ fn split_context(subject: &str) -> (&str, &str) {
     let Some(rest) = subject.strip_prefix(":.") else { return ("", subject) };
     let name = rest.split_once(':').map_or("", |(_, name)| name);
     subject.split_at(subject.len() - name.len())
-}
-
-/// Whether a version belongs to `subject`. If a subject lacks a version, the registry may answer with
-/// one of the same name in another context.
-fn is_of_subject(version: &Value, subject: &str) -> bool {
-    version["subject"] == subject.strip_prefix(":.:").unwrap_or(subject)
 }
 
 /// Turns the registry's "not found" into null.

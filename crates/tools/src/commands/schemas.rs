@@ -9,13 +9,11 @@ use millrace_client::path_segment;
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
+use millrace_schemas::Code;
 use serde_json::{Value, json};
 
 pub(crate) use self::adopt::is_adopted;
 use crate::text_file;
-
-/// The registry's error code for a text that is no schema of its format.
-const INVALID_SCHEMA: u32 = 42201;
 
 /// Work with the schema registry.
 #[derive(Args, Debug)]
@@ -237,7 +235,7 @@ impl SchemaArgs {
     async fn post(&self, path: &str) -> Result<Value, Failure> {
         ask(&self.bootstrap, "POST", path, Some(self.body()?)).await?.map_err(|error| {
             let message = text(&error["message"]);
-            match self.format_note().filter(|_| error["error_code"] == INVALID_SCHEMA) {
+            match self.format_note().filter(|_| error["error_code"] == Code::InvalidSchema as u16) {
                 Some(note) => Failure::new(format!("{message}\n{note}")),
                 None => Failure::new(message),
             }

@@ -1,9 +1,10 @@
 //! Checks, registers and deletes schemas, and sets compatibility levels. Each call has the login of the
 //! person, so the brokers check the ACLs and write the audit log.
 
+use millrace_client::schemas::is_of_subject;
 use serde_json::{Value, json};
 
-use super::{config_path, is_of_subject, level_in_force, null_if_missing, subject_segment};
+use super::{config_path, level_in_force, null_if_missing, subject_segment};
 use crate::api::Call;
 use crate::error::Result;
 use crate::params::{Params, invalid};
