@@ -165,18 +165,22 @@ impl ShareSession {
     }
 
     /// Applies acknowledgements, and begins to save them together. `is_renewal` is the request's
-    /// IsRenewAck.
+    /// IsRenewAck. A partition without acknowledgements needs no lock and no confirmation, so it
+    /// succeeds also while its window is being loaded.
     pub fn acknowledge(
         &self,
         partitions: &[(PartitionId, Vec<Acknowledgement>)],
         is_renewal: bool,
-    ) -> Vec<Result<Confirmation, Refusal>> {
+    ) -> Vec<Result<Option<Confirmation>, Refusal>> {
         let queues = &self.queues;
         let settings = queues.settings_of(&self.group);
         let now = queues.now();
         let deadline = queues.host.clock.now() + queues.write_timeout;
         let mut to_save = Vec::new();
         let results = partitions.iter().map(|(id, batches)| {
+            if batches.is_empty() {
+                return Ok(None);
+            }
             let without_window = || queues.led_replica(*id).map_or(NOT_LEADER, |_| NO_LOCKS);
             let partition = queues.partition(&self.group, *id).ok_or_else(without_window)?;
             let version = partition.if_live(|live| {
@@ -205,7 +209,7 @@ impl ShareSession {
                 Ok(version)
             });
             let version = version.unwrap_or_else(|| Err(without_window()))?;
-            Ok(Confirmation { partition, version, deadline })
+            Ok(Some(Confirmation { partition, version, deadline }))
         });
         let results = results.collect();
         queues.sync(to_save);

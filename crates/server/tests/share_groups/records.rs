@@ -1,8 +1,8 @@
 //! Records are acquired, acknowledged, and delivered again.
 
 use millrace_model::ErrorCode::{
-    InvalidRecordState, InvalidRequest, InvalidShareSessionEpoch, NotLeaderOrFollower,
-    ShareSessionLimitReached, ShareSessionNotFound, UnknownTopicId, UnknownTopicOrPartition,
+    InvalidRecordState, InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached,
+    ShareSessionNotFound, UnknownTopicId, UnknownTopicOrPartition,
 };
 use millrace_model::{Offset, PartitionId, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches, restored};
@@ -273,6 +273,18 @@ async fn a_fetch_of_no_bytes_locks_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_acknowledgement_of_records_needs_a_loaded_partition() {
+    let queue = filled("", 1).await;
+    let mut worker = queue.join("a").await;
+    let mut request = worker.request(500);
+    request.topics.clear();
+    request.max_wait_ms = 0;
+    assert_eq!(code(worker.send(&request).await.error_code), OK);
+    assert_ne!(worker.acknowledge(&[(0, 0, &[ACCEPT])]).await, OK);
+    assert_eq!(worker.acknowledge(&[]).await, OK);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_last_attempt_shares_its_answer_with_no_other_partition() {
     let mut queue = Queue::start("", 2).await;
     queue.set("share.delivery.count.limit", "2").await;
@@ -290,14 +302,10 @@ async fn a_last_attempt_shares_its_answer_with_no_other_partition() {
             .push(FetchPartition { partition_index: 1, ..Default::default() });
         let answer = worker.send(&request).await;
         let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let got = Vec::from_iter(partitions.clone().flat_map(|data| &data.acquired_records));
+        let got = Vec::from_iter(partitions.flat_map(|data| &data.acquired_records));
         if got.iter().any(|range| range.delivery_count == 2) {
             assert!(got.len() == 1 && got[0].first_offset == got[0].last_offset, "{got:?}");
             last_attempts += 1;
-        }
-        // A partition whose log is still being opened refuses the acknowledgement too.
-        if partitions.into_iter().any(|data| code(data.error_code) == NotLeaderOrFollower) {
-            continue;
         }
         worker.session_epoch = -1;
         assert_eq!(worker.acknowledge(&[]).await, OK);

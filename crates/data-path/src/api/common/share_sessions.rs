@@ -17,7 +17,7 @@ use crate::node::endpoint;
 pub type Acknowledgements = Vec<(PartitionId, Vec<Acknowledgement>)>;
 
 /// Acknowledgements that were refused, or that wait for their commit.
-pub struct Acknowledged(Vec<(PartitionId, Result<Confirmation, Refusal>)>);
+pub struct Acknowledged(Vec<(PartitionId, Result<Option<Confirmation>, Refusal>)>);
 
 /// The leaders that an answer names for the partitions that this broker does not lead (KIP-951).
 #[derive(Default)]
@@ -92,7 +92,8 @@ impl Acknowledged {
         let mut results = BTreeMap::new();
         for (id, confirmation) in self.0 {
             let result = match confirmation {
-                Ok(confirmation) => confirmation.committed().await,
+                Ok(Some(confirmation)) => confirmation.committed().await,
+                Ok(None) => Ok(()),
                 Err(refusal) => Err(refusal),
             };
             let known = results.entry(id).or_insert(Ok(()));
