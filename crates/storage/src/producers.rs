@@ -21,6 +21,7 @@ use millrace_model::limits::{PRODUCER_RETRY_SPAN, PRODUCER_STATE_BYTES, REMEMBER
 use millrace_model::{
     LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
+use millrace_protocol::batch::restored;
 
 use crate::batch::{Header, Outcome};
 use crate::error::AppendError;
@@ -335,6 +336,20 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
+        let aborted = self.note_producer(header, marker, appended_at);
+        // A mirror or a restore has copied this transaction, so its producer never writes here.
+        if header.is_control() && header.producer_id.get() >= restored::FIRST_PRODUCER_ID {
+            self.bytes -= self.by_id.remove(&header.producer_id).map_or(0, |ended| ended.bytes());
+        }
+        aborted
+    }
+
+    fn note_producer(
+        &mut self,
+        header: &Header,
+        marker: Option<Outcome>,
+        appended_at: Option<Timestamp>,
+    ) -> Option<AbortedTransaction> {
         let new = || {
             self.bytes += PRODUCER_STATE_BYTES;
             Box::new(ProducerState::new(header.producer_epoch))

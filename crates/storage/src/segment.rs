@@ -112,29 +112,34 @@ impl Segment {
         Prefix { size: self.size, batches: self.batches }
     }
 
-    /// Whether a batch must go into a new segment (Kafka method `LogSegment.shouldRoll`).
-    pub(crate) fn should_roll(
+    /// Whether a batch does not fit into this segment (Kafka method `LogSegment.shouldRoll`, without its
+    /// check of the age).
+    pub(crate) fn is_full_for(&self, batch: &Header, settings: &LogSettings) -> bool {
+        if self.size == 0 {
+            return index::relative(self.base, batch.last_offset()).is_none();
+        }
+        let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
+        self.refuses_appends
+            || self.size + batch.size as u64 > limit
+            || self.index.is_full(settings.segment_index_bytes)
+            || self.txn_index.aborted.len() >= MAX_ABORTED
+            || index::relative(self.base, batch.last_offset()).is_none()
+    }
+
+    /// Whether a batch is more than `segment.ms` younger than the first one of this segment.
+    pub(crate) fn is_too_old_for(
         &self,
         batch: &Header,
         settings: &LogSettings,
         now: Timestamp,
     ) -> bool {
-        if self.size == 0 {
-            return index::relative(self.base, batch.last_offset()).is_none();
-        }
         let waited = match self.first_timestamp {
             Some(first) if first >= Timestamp(0) => {
                 batch.max_timestamp.get().saturating_sub(first.get())
             }
             _ => now.get().saturating_sub(self.created.get()),
         };
-        let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
-        self.refuses_appends
-            || self.size + batch.size as u64 > limit
-            || waited > settings.max_segment_ms() - self.jitter_ms
-            || self.index.is_full(settings.segment_index_bytes)
-            || self.txn_index.aborted.len() >= MAX_ABORTED
-            || index::relative(self.base, batch.last_offset()).is_none()
+        self.size > 0 && waited > settings.max_segment_ms() - self.jitter_ms
     }
 
     /// Asks an encrypted disk whether the file of an active segment takes more batches. A start, a wake

@@ -64,8 +64,10 @@ const FIRST_FLEXIBLE_VERSION: i16 = 9;
 /// If the bytes are not a valid request.
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
     let correlation_id = request.correlation_id;
-    let throttle_time_ms = context.meter.produced(request.frame.len());
+    let size = request.frame.len();
     let mut produce = ProduceBatches::split(request, context.api_version)?;
+    let is_exempt = restore::is_exempt_from_quotas(&context, produce.acks);
+    let throttle_time_ms = if is_exempt { 0 } else { context.meter.produced(size) };
     let deadline = context.node.host.clock.now() + timeout_from_ms(produce.timeout_ms);
     let mut blockers = append_blockers::find_blockers(&context, &mut produce);
     if blockers.is_empty()

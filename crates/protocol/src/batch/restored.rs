@@ -29,8 +29,8 @@ pub const RESPONSE_TAG: u32 = 0x4d52;
 /// The most offsets that one request adds to a partition. A log needs a segment for every 2^31.
 pub const MAX_SPAN: i64 = 1 << 36;
 
-/// Restored transactions have producer ids from here on. A cluster counts its own from zero.
-const FIRST_PRODUCER_ID: i64 = 1 << 62;
+/// Restored transactions have producer ids from here on. The ids of living producers are lower.
+pub const FIRST_PRODUCER_ID: i64 = 1 << 62;
 
 /// At least one checked batch, without gaps between them.
 #[derive(Debug)]

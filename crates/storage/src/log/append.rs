@@ -237,7 +237,7 @@ impl Log {
         let mut start = 0;
         let mut run: Option<(Arc<SegmentFiles>, u64)> = None;
         for (at, header) in batch::whole_batches(&batches) {
-            let placed_at = state.place(&header, now, &self.context.host);
+            let placed_at = state.place(&header, at == 0, now, &self.context.host);
             let active = state.active().base;
             if let Some((segment, position)) = run.take_if(|(segment, _)| segment.base != active) {
                 let end = state.log_end;

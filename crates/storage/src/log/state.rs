@@ -368,8 +368,20 @@ impl LogState {
     }
 
     /// Places a batch in the active segment, or in a new one if necessary. Returns its position.
-    pub(crate) fn place(&mut self, batch: &Header, now: Timestamp, host: &Host) -> u64 {
-        if self.active().should_roll(batch, &self.settings, now) {
+    ///
+    /// As in Kafka, the age of the segment is checked once for each append, at its first batch. Otherwise
+    /// a follower or a mirror that copies old records would begin a segment for each batch.
+    pub(crate) fn place(
+        &mut self,
+        batch: &Header,
+        is_first: bool,
+        now: Timestamp,
+        host: &Host,
+    ) -> u64 {
+        let active = self.active();
+        if active.is_full_for(batch, &self.settings)
+            || (is_first && active.is_too_old_for(batch, &self.settings, now))
+        {
             let fits_index = index::relative(self.log_end, batch.last_offset()).is_some();
             let base = if fits_index { self.log_end } else { batch.base_offset };
             self.active_mut().entry.ends_early = base > self.log_end;

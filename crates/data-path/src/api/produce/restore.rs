@@ -7,12 +7,13 @@
 use std::sync::Arc;
 
 use millrace_metadata::Topic;
-use millrace_model::{ErrorCode, Offset, Operation, PartitionId, Planted};
+use millrace_model::{ErrorCode, Offset, Operation, PartitionId, Planted, ResourceKind};
 use millrace_protocol::batch::restored::{ACKS, MIRROR_ACKS, RestoredBatches};
 use millrace_replication::Replica;
 
 use super::append::{AppendOutcome, PartitionOutcome, TopicOutcome, writable_topic};
 use super::request::{PartitionBatches, ProduceBatches};
+use crate::access::authorize::CLUSTER;
 use crate::api::Context;
 use crate::api::common::errors::{PartitionError, append_error, replica_of};
 use crate::api::common::internal::is_internal;
@@ -28,6 +29,12 @@ struct Checked {
 /// Whether a request with this `acks` has restored batches.
 pub fn is_meant(acks: i16) -> bool {
     acks == ACKS || acks == MIRROR_ACKS
+}
+
+/// Whether a request has restored batches from a client that may send them. They are history and
+/// not live traffic, so no client quota slows them down.
+pub fn is_exempt_from_quotas(context: &Context, acks: i16) -> bool {
+    is_meant(acks) && !context.lacks(Operation::Alter, ResourceKind::Cluster, CLUSTER)
 }
 
 /// Appends all restored batches, in the order of the request. One blocking call checks them all.
