@@ -257,9 +257,13 @@ fn directories_are_recorded_and_fail() {
 fn producer_ids_come_in_blocks() {
     let image = cluster(&[1]);
     let block = |image: &Image| allocate_producer_ids(image, b(1), BrokerEpoch(1));
-    assert_eq!(block(&image).reply, Ok(0..1000));
+    let first = block(&image).reply.unwrap().start;
+    assert!((1 << 50..1 << 52).contains(&first), "far above the ids of Kafka: {first}");
+    let other = allocate_producer_ids(&cluster(&[2]), b(2), BrokerEpoch(2)).reply.unwrap();
+    assert_ne!(other.start, first, "another cluster begins elsewhere");
+    assert_eq!(block(&image).reply, Ok(first..first + 1000));
     let image = after(&image, block(&image).records);
-    assert_eq!(block(&image).reply, Ok(1000..2000));
+    assert_eq!(block(&image).reply, Ok(first + 1000..first + 2000));
     let stale = allocate_producer_ids(&image, b(1), BrokerEpoch(2)).reply.unwrap_err();
     assert_eq!(stale.message.as_deref(), Some("Expected broker epoch 1, but got broker epoch 2"));
 }
