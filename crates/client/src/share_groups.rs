@@ -65,6 +65,17 @@ impl ClusterClient {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareProgress>, ClientError> {
+        let mut progress = self.share_partitions(group).await?;
+        progress.retain(|_, found| found.start >= Offset::ZERO);
+        Ok(progress)
+    }
+
+    /// Like [`ClusterClient::share_progress`], with the partitions whose start offset is -1. Kafka
+    /// shows that until the group has acknowledged a record of the partition.
+    pub async fn share_partitions(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, ShareProgress>, ClientError> {
         let groups = vec![DescribeShareGroupOffsetsRequestGroup::new(group.to_owned(), None)];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
         let asked = self.call_coordinator(group, &request, i16::MAX, |answer| {
@@ -76,7 +87,7 @@ impl ClusterClient {
         let (_, answer) = asked.await?;
         let mut progress = BTreeMap::new();
         for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
-            for found in topic.partitions.iter().filter(|found| found.start_offset >= 0) {
+            for found in &topic.partitions {
                 let start = Offset(found.start_offset);
                 let leader_epoch = LeaderEpoch(found.leader_epoch);
                 let lag = (found.lag >= 0).then_some(found.lag);

@@ -1,6 +1,10 @@
 //! Reads the notes that the processes of a mirror keep in a compacted topic (MIRROR-10). Keys are
 //! text, and values are JSON. This file has the notes that `doctor` and the console show.
 
+mod findings;
+mod groups;
+mod topics;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -12,6 +16,10 @@ use millrace_model::{ErrorCode, Offset, Timestamp, TopicId};
 use millrace_protocol::batch::{BatchError, batches};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub use self::findings::{BusyTopic, Finding, GroupRow, Level, READINESS, Readiness};
+pub use self::groups::{GROUP_TIMES, GROUPS, GroupStatus, GroupTimes};
+pub use self::topics::{ShownState, TOPICS, TopicNote};
 
 /// The topic of a mirror's notes has this before the mirror's name.
 pub const TOPIC_PREFIX: &str = millrace_model::topic_names::MIRROR_NOTES_PREFIX;
@@ -62,6 +70,8 @@ pub struct PartitionNote {
     pub source_start: i64,
     /// The source's high watermark.
     pub source_end: i64,
+    /// When a process last saw the source's high watermark rise; 0 if none has.
+    pub source_grew_ms: i64,
     /// The source's leader epoch of the last copied batch, and the offset behind that batch.
     pub source_epoch: Option<(i32, i64)>,
     /// How many offsets the source deleted before they were copied.
@@ -101,6 +111,8 @@ pub struct TopicStatus {
     pub lag_ms: i64,
     /// How many offsets the source deleted before they were copied.
     pub skipped: i64,
+    /// When the source last received a record, if a process has seen that.
+    pub last_record_ms: Option<i64>,
 }
 
 /// The newest value of each note of one mirror.
@@ -272,6 +284,8 @@ impl Notes {
             status.is_stale |= note.is_stale;
             status.lag_records = status.lag_records.saturating_add(note.lag_records());
             status.lag_ms = status.lag_ms.max(note.lag_ms(now));
+            let grew_ms = (note.source_grew_ms > 0).then_some(note.source_grew_ms);
+            status.last_record_ms = status.last_record_ms.max(grew_ms);
             status.skipped = status.skipped.saturating_add(note.skipped);
         }
         status

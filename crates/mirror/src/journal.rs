@@ -5,9 +5,10 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use millrace_client::{Compression, NewTopic};
 use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX};
+pub use millrace_command_support::mirror_notes::{TOPICS, TopicNote};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions, restored};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::error::{Error, Result};
@@ -15,8 +16,6 @@ use crate::limits::{NOTE_ATTEMPTS, NOTE_BATCH_BYTES, PAUSE};
 use crate::settings::Settings;
 use crate::side::Side;
 
-/// The key of a [`TopicNote`] has this before the topic's name here.
-pub const TOPICS: &str = "topic/";
 /// The keys of the notes of copied ACLs begin with this.
 pub const ACLS: &str = "acl/";
 /// The keys of the notes of copied quotas begin with this.
@@ -35,34 +34,6 @@ const TOPIC_SETTINGS: [(&str, &str); 5] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
-/// What commands have done to a topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct TopicNote {
-    /// The id of the topic here.
-    pub id: String,
-    /// The value of its `millrace.mirror.of`, which a promotion removes.
-    pub origin: String,
-    /// Whether it had records before it became a mirror.
-    pub is_adopted: bool,
-    /// Whether the source may have been a mirror of this topic ever since the adoption. Positions do not follow then.
-    pub is_handing_over: bool,
-    /// The source's log starts at the adoption. Only retention deletes the records before them.
-    pub kept_before: Vec<i64>,
-    /// Where the source's records end in each partition. Empty before a promotion or failover.
-    pub cuts: Vec<i64>,
-    /// When the cuts were noted.
-    pub cut_ms: i64,
-    /// Where the topic's own records begin in each partition. Empty without a failover.
-    pub gap_ends: Vec<i64>,
-    /// Whether `return` has begun to write to the source.
-    pub is_returned: bool,
-    /// Whether `return` has finished.
-    pub is_back: bool,
-    /// Where the records that `return` has brought to the source end in each partition here.
-    pub returned_ends: Vec<i64>,
-}
-
 /// New values of notes. A note without a value is removed.
 #[derive(Default)]
 pub struct Changes(Vec<(String, Option<Vec<u8>>)>);
@@ -74,17 +45,6 @@ pub struct Journal {
     side: Side,
     notes: Mutex<Notes>,
     read_at: millrace_host::Mutex<Timestamp>,
-}
-
-impl TopicNote {
-    pub fn key(topic: &str) -> String {
-        format!("{TOPICS}{topic}")
-    }
-
-    /// Whether a failover has begun, after which nothing is copied.
-    pub fn has_gap(&self) -> bool {
-        !self.gap_ends.is_empty()
-    }
 }
 
 impl Changes {

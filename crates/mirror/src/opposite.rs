@@ -36,7 +36,7 @@ pub async fn handing_over(
     topics: &[Topic],
     offer: &Offer,
 ) -> Result<BTreeSet<TopicId>> {
-    let mut open = Vec::from_iter(topics.iter().filter(|topic| topic.note.is_handing_over));
+    let mut open = Vec::from_iter(topics.iter().filter(|topic| topic.note.is_swapping));
     open.retain(|topic| offer.origin_of(topic).is_some());
     if open.is_empty() {
         return Ok(BTreeSet::new());
@@ -56,14 +56,14 @@ pub async fn handing_over(
 
 /// Lets the positions of these topics follow, also if the source becomes their mirror again.
 pub async fn end_handing_over(mirror: &Mirror, topics: &[&Topic]) -> Result<()> {
-    if !topics.iter().any(|topic| topic.note.is_handing_over) {
+    if !topics.iter().any(|topic| topic.note.is_swapping) {
         return Ok(());
     }
     let mut decide = |notes: &Notes, changes: &mut Changes| {
         for topic in topics {
             let key = TopicNote::key(&topic.name);
             if let Some(note) = notes.get::<TopicNote>(&key).filter(|note| *note == topic.note) {
-                changes.put(key, &TopicNote { is_handing_over: false, ..note });
+                changes.put(key, &TopicNote { is_swapping: false, ..note });
             }
         }
     };

@@ -107,7 +107,7 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
                 id: here.id.0.to_string(),
                 origin: origin.to_string(),
                 is_adopted: true,
-                is_handing_over: true,
+                is_swapping: true,
                 ..TopicNote::default()
             },
             origin,

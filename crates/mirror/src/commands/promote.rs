@@ -96,7 +96,7 @@ impl Promotion<'_> {
         self.watch_source(&topics).await?;
         self.check_quiet()?;
         for topic in &mut topics {
-            topic.note.is_handing_over = false;
+            topic.note.is_swapping = false;
             topic.note.cut_ms = mirror.host().clock.wall().get();
             topic.note.cuts =
                 (0..topic.partitions).map(|index| ends[&(topic.name.clone(), index)]).collect();
