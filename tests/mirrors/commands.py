@@ -32,7 +32,7 @@ def bad_input_creates_nothing(old: Site, new: Site) -> None:
     ]:
         for operation in operations.split():
             where = "at the source" if site is old else "in this cluster"
-            mirror.refuses(f"{where} lacks {operation} on {resource.replace('cluster', 'the cluster')}", "run")
+            assert f"{operation} on {resource.replace('cluster', 'the cluster')}" in mirror.refuses(f"{where} lacks", "run")
             site.grant("new", operation, "--" + resource)
     assert mirror.do("check")["topics"] == 1
     assert "bad" not in new.do("topics list") + new.do("groups list")
@@ -116,11 +116,11 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     mirror.refuses("no longer follow after a failover", "wait", "--group", "late")
     mirror.refuses("other records at the source", "return", "--topic", "site")
     back = mirror_of(new, old, "site", user="admin")
-    back.refuses("the source lacks the last records", "adopt", "--topic", "site")
+    back.refuses("the source lacks the last records", "demote", "--topic", "site")
     assert old.values("site") == {0: "a", 1: "b", 2: "stranded"}
     new.do("topics --delete --topic site")
     mirror.refuses("was promoted and then deleted here", "wait")
-    mirror.do("adopt", "--topic", "site")
+    mirror.do("demote", "--topic", "site")
     mirror.start()
     mirror.do("wait")
     assert new.values("site") == old.values("site")
@@ -147,6 +147,7 @@ def two_clusters_swap(old: Site, new: Site) -> None:
     for site in (old, new):
         site.do("configs --alter --user swapper --add-config consumer_byte_rate=9000")
     back = mirror_of(new, old, "swap", "quotas=true", user="admin")
+    # The name of version 0.4.0 keeps working.
     back.do("adopt", "--topic", "swap")
     mirror.do("promote", "--topic", "swap", *QUIET)
     back.start()
@@ -175,7 +176,7 @@ def a_source_overtakes_and_is_replaced(old: Site, new: Site) -> None:
     old.write("gap", "0 1 2 3 4 5 6 7")
     old.delete_before("gap", 7)
     until("the copy stops", lambda: mirror.topic("gap")["state"] == "stopped")
-    mirror.refuses("made anew", "promote", "--topic", "gap")
+    mirror.refuses("created again", "promote", "--topic", "gap")
     assert "mirror gap has stopped" in new.doctor() and new.values("gap") == {4: "e", 5: "f"}
     new.do("topics --delete --topic gap")
     mirror.do("wait")
@@ -196,7 +197,7 @@ def no_gate_passes_what_was_not_copied(old: Site, new: Site) -> None:
     for site in (old, new):
         site.create("gate-2", 1)
     mirror.refuses("gate-2 is not copied", "promote", "--topic", ".*")
-    mirror.refuses("behind the position of group gated", "wait", "--group", "gated")
+    mirror.refuses("after the committed offset of group gated", "wait", "--group", "gated")
     new.do("topics --alter --topic gate --partitions 2")
     mirror.refuses("or some of its partitions", "wait", "--topic", "gate")
 
@@ -209,7 +210,8 @@ def a_compacted_mirror_becomes_stale(old: Site, new: Site) -> None:
         old.write("table", words)
     until("the source compacts", lambda: 2 not in old.values("table"))
     mirror.start()
-    mirror.do("wait")
+    mirror.refuses("is stale", "wait")
+    mirror.do("wait", "--force")
     mirror.refuses("is stale", "promote", "--topic", "old.table")
     mirror.do("promote", "--topic", "old.table", "--force", *QUIET)
     assert read(new.address, "old.table") == read(old.address, "table")

@@ -2,7 +2,7 @@
 """What keeps a move or a swap from skipping, doubling, deleting or bringing back records and rights. With WORDs, the cases whose names contain one."""
 import os, shutil, subprocess
 
-from mirror_sites import QUIET, Site, copied, mirror_of, run_cases
+from mirror_sites import QUIET, Site, copied, mirror_of, pass_round, run_cases, warnings
 from mirrors import Mirror, consumer_of
 from processes import left, until
 
@@ -11,22 +11,8 @@ TABLE = {"cleanup_policy": "compact", "delete_retention_ms": 1, "segment_ms": 1,
 BRIEFLY = ("--timeout-ms", "300")
 
 
-def warnings(mirror: Mirror, verb: str, *options: str) -> str:
-    done = subprocess.run(mirror.line(verb, *options), capture_output=True, text=True, timeout=left(), check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stderr
-
-
 def problems(mirror: Mirror) -> str:
     return "\n".join(mirror.do("describe")["problems"])
-
-
-def pass_round(old: Site, new: Site, name: str) -> None:
-    """Returns after a whole round of the manager. Each round creates the topics that it saw at its start."""
-    for _ in range(2):
-        topic = f"{name}-{os.urandom(4).hex()}"
-        old.create(topic, 1)
-        until("the topic is created", lambda: topic in new.do("topics list"))
 
 
 def delete_key(site: Site, topic: str, key: str) -> None:
@@ -99,11 +85,11 @@ def no_deleted_key_comes_back(old: Site, new: Site) -> None:
     # Neither the adoption, the gap of the failover nor a longer time here may hide the lost tombstone.
     back = mirror_of(new, old, "tomb", "topic.delete.retention.ms=99999999", user="admin")
     old.set("tomb", "delete.retention.ms", "99999999")
-    back.do("adopt", "--topic", "tomb")
+    back.do("demote", "--topic", "tomb")
     back.start()
-    back.do("wait")
+    back.do("wait", "--force")
     back.refuses("is stale", "promote", "--topic", "tomb")
-    mirror_of(old, new, "tomb", user="admin").refuses("tomb, which is stale", "adopt", "--topic", "tomb")
+    mirror_of(old, new, "tomb", user="admin").refuses("would say there: tomb is stale", "demote", "--topic", "tomb")
     back.stop()
 
 
@@ -114,21 +100,21 @@ def a_swap_leaves_one_site_open(old: Site, new: Site) -> None:
     mirror.stop()
     back = mirror_of(new, old, "half", user="admin")
     old.do("topics --delete --topic half-gone")
-    back.refuses("could not promote half-gone", "adopt", *every)
+    back.refuses("would say there: the source lacks topic half-gone", "demote", *every)
     new.do("topics --delete --topic half-gone")
-    back.refuses("no process of the source's mirror half", "adopt", *every, *BRIEFLY)
+    back.refuses("would say there: no process of the mirror runs", "demote", *every, *BRIEFLY)
     old.write("half", "k")
-    back.do("adopt", *every, "--force")
+    back.do("demote", *every, "--force")
     mirror.refuses("no process of the mirror runs", "promote", *every, *BRIEFLY, *QUIET)
     for _ in range(2):
-        assert back.do("adopt", *every, "--undo") == {"topics": ["half"]}
-    assert "its adoption was undone" in problems(back)
+        assert back.do("demote", *every, "--undo") == {"topics": ["half"]}
+    assert "this file has the wrong direction" in problems(back)
     old.write("half", "k")
     mirror.start()
-    back.do("adopt", *every)
+    back.do("demote", *every)
     mirror.do("promote", *every, *QUIET)
     mirror.stop()
-    back.refuses("cannot be undone", "adopt", *every, "--undo")
+    back.refuses("cannot be undone", "demote", *every, "--undo")
     while min(new.values("half")) < 3:
         new.write("half", "k")
     back.start()
@@ -145,7 +131,7 @@ def a_swap_puts_no_group_back(old: Site, new: Site) -> None:
     mirror.stop()
     old.position("turning", "turn", 2)
     back = mirror_of(new, old, "turn", user="admin")
-    back.do("adopt", *topic, "--force")
+    back.do("demote", *topic, "--force")
     back.start()
     new.create("turn-late", 1)
     until("the manager has done a round", lambda: "turn-late" in old.do("topics --list"))
@@ -165,7 +151,7 @@ def no_name_excuses_deleting_the_last_copy(old: Site, new: Site) -> None:
     mirror.stop()
     new.delete_before(name, 2)
     back = mirror_of(new, old, name, user="admin")
-    back.do("adopt", "--topic", name)
+    back.do("demote", "--topic", name)
     back.start()
     until("it follows", lambda: back.topic(name)["state"] == "following")
     pass_round(new, old, name)
@@ -178,9 +164,9 @@ def the_last_copy_of_old_records_stays(old: Site, new: Site) -> None:
     mirror = copied(old, new, "last", "a b c", "topic.retention.ms=7700000", retention_ms=-1, retention_bytes=5500000)
     assert "retention.bytes=-1" in new.do("topics describe last")
     back = mirror_of(new, old, "last", user="admin")
-    back.refuses("the source's retention.ms would delete records of last", "adopt", *topic)
-    assert "would delete records" in warnings(back, "adopt", *topic, "--force")
-    back.do("adopt", *topic, "--undo")
+    back.refuses("the source's retention.ms would delete records of last", "demote", *topic)
+    assert "would delete records" in warnings(back, "demote", *topic, "--force")
+    back.do("demote", *topic, "--undo")
     mirror.stop()
     old.set("last", "retention.bytes", "-1")
     new.delete_before("last", 2)
@@ -189,9 +175,9 @@ def the_last_copy_of_old_records_stays(old: Site, new: Site) -> None:
     mirror.refuses("the oldest 2 offsets", "promote", *topic, *QUIET)
     mirror.do("promote", *topic, *QUIET, "--force")
     assert "retention.ms=-1" in new.do("topics describe last")
-    mirror_of(new, old, "last", "topic.retention.ms=7700000", user="admin").refuses("the file's topic.retention.ms", "adopt", *topic)
+    mirror_of(new, old, "last", "topic.retention.ms=7700000", user="admin").refuses("the file's topic.retention.ms", "demote", *topic)
     back = mirror_of(new, old, "last", user="admin")
-    back.do("adopt", *topic)
+    back.do("demote", *topic)
     back.start()
     until("it follows", lambda: back.topic("last")["state"] == "following")
     pass_round(new, old, "last")
@@ -205,7 +191,7 @@ def two_failovers_share_no_offset(old: Site, new: Site) -> None:
     assert mirror.do("failover", "--topic", "twice")["partitions"][0]["complete_until_ms"]
     new.write("twice", "new")
     back = mirror_of(new, old, "twice", user="admin")
-    back.do("adopt", "--topic", "twice")
+    back.do("demote", "--topic", "twice")
     assert "not known to have finished its first copy" in subprocess.check_output(back.line("failover", "--topic", "twice"), text=True)
     old.write("twice", "old")
     assert max(old.values("twice")) > max(new.values("twice"))
@@ -240,7 +226,7 @@ def what_is_not_copied_is_named(old: Site, new: Site) -> None:
         site.create("named-twice", 1)
     new.do("acls --add --deny-principal User:mirror --operation Read --group denied")
     old.position("denied", "named", commit=1)
-    until("doctor names the group", lambda: "positions of group denied" in new.doctor())
+    until("doctor names the group", lambda: "offsets of group denied" in new.doctor())
     until("doctor names the topic", lambda: "named-twice is not copied" in new.doctor())
     old.do("groups --delete --group denied")
     member = consumer_of(old.address, "staying")
@@ -279,11 +265,11 @@ def no_revoked_right_comes_back(old: Site, new: Site) -> None:
         pass_round(old, new, "taken")
     mirror.stop()
     assert count(new) == 0 and "no longer follow" in problems(mirror)
-    mirror.do("adopt", "--topic", "taken-.*")
+    mirror.do("demote", "--topic", "taken-.*")
     assert "no longer follow" not in problems(mirror)
     old.grant("local", "Read", "--topic taken")
     back = mirror_of(new, old, "taken", *rights, user="admin")
-    assert "User:local" in warnings(back, "adopt", "--topic", "taken")
+    assert "User:local" in warnings(back, "demote", "--topic", "taken")
     back.start()
     until("both are removed", lambda: count(old) == 0)
     back.stop()

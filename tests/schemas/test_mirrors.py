@@ -39,10 +39,10 @@ def sites(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sites]:
 
 def test_a_swap_of_sites_keeps_the_ids(sites: Sites) -> None:
     assert "finish the cutover" in sites.west.command("schemas adopt", status=1)
-    refusal = sites.east.command("mirror adopt west.properties --topic .*", status=1)
+    refusal = sites.east.command("mirror demote west.properties --topic .*", status=1)
     settings = sites.east.command("configs --describe --topic checked")
     sites.east.command("schemas adopt --undo")
-    sites.east.command("mirror adopt west.properties --topic .*")
+    sites.east.command("mirror demote west.properties --topic .*")
     sites.west.command("mirror promote east.properties --topic .* --quiet-ms 500")
     sites.west.command("schemas adopt")
     assert sites.west.read("checked", "avro") == [7]

@@ -1,5 +1,5 @@
-"""Two brokers of Millrace for the cases of tests/mirrors. The user `mirror` has no more rights than docs/operate/mirrors.md names."""
-import json, subprocess, sys, urllib.request
+"""Two brokers of Millrace for the cases of tests/mirrors. The user `mirror` has no more permissions than docs/operate/mirrors.md names."""
+import json, os, subprocess, sys, urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,7 +9,7 @@ from confluent_kafka import Producer, TopicPartition  # type: ignore[import-not-
 
 from certificates import make_certificate
 from mirrors import Mirror, consumer_of, in_folder, millrace, read, say
-from processes import free_port, left, output_of
+from processes import free_port, left, output_of, until
 from single_broker import BINARY, Broker
 
 JAAS = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -87,8 +87,8 @@ class Site(Broker):
         consumer.close()
         return found.offset, found.metadata
 
-    def delete_before(self, topic: str, offset: int) -> None:
-        plan = json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": offset}]})
+    def delete_before(self, topic: str, offset: int, partition: int = 0) -> None:
+        plan = json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": partition, "offset": offset}]})
         output_of(BINARY, "records", "--offset-json-file", "/dev/stdin", "--bootstrap-server", self.address, stdin=plan)
 
     def doctor(self) -> str:
@@ -129,6 +129,20 @@ def copied(old: Site, new: Site, name: str, words: str, *lines: str, **settings:
     mirror.start()
     mirror.do("wait")
     return mirror
+
+
+def warnings(mirror: Mirror, verb: str, *options: str) -> str:
+    done = subprocess.run(mirror.line(verb, *options), capture_output=True, text=True, timeout=left(), check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def pass_round(old: Site, new: Site, name: str) -> None:
+    """Returns after a whole round of the manager. Each round creates the topics that it saw at its start."""
+    for _ in range(2):
+        topic = f"{name}-{os.urandom(4).hex()}"
+        old.create(topic, 1)
+        until("the topic is created", lambda: topic in new.do("topics list"))
 
 
 def run_cases(cases: list[Callable[[Site, Site], None]]) -> None:

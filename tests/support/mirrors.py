@@ -21,11 +21,12 @@ class Mirror:
     def __init__(self, file: Path, source: str, target: str, *lines: str) -> None:
         self.file = file
         self.target = target
+        self.binary = BINARY
         self.running: list[subprocess.Popen] = []
         file.write_text("\n".join([f"source.bootstrap.servers={source}", *lines, ""]))
 
     def line(self, verb: str, *options: str) -> list[str]:
-        return [BINARY, "mirror", verb, str(self.file), "--bootstrap-server", self.target, *options]
+        return [self.binary, "mirror", verb, str(self.file), "--bootstrap-server", self.target, *options]
 
     def start(self, *options: str) -> subprocess.Popen:
         with open(self.file.with_suffix(".output"), "a") as log:
@@ -47,10 +48,13 @@ class Mirror:
         patience = ["--timeout-ms", "90000"] if verb == "wait" else []
         return dict(json.loads(output_of(*self.line(verb, *options, *patience, "-o", "json"))))
 
-    def refuses(self, words: str, verb: str, *options: str) -> None:
+    def refuses(self, words: str, verb: str, *options: str) -> str:
+        """Checks that a command fails with one sentence, or with a list of obstacles. Returns all that it printed."""
         said = output_of(*self.line(verb, *options), status=1, seconds=60)
         lines = [line for line in said.splitlines() if not line.startswith(("Waiting: ", "WARN: after"))]
-        assert len(lines) == 1 and words in lines[0], f"{verb} does not say '{words}': {said}"
+        is_list = lines[0].endswith(f"{len(lines) - 1} obstacles:") and all(line.startswith("- ") for line in lines[1:])
+        assert (len(lines) == 1 or is_list) and any(words in line for line in lines), f"{verb} does not say '{words}': {said}"
+        return said
 
     def topic(self, name: str) -> dict[str, Any]:
         """The row of `describe`; empty before the topic exists."""

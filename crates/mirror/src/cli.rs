@@ -26,7 +26,7 @@ use crate::settings::Settings;
 #[derive(Args, Debug)]
 #[command(
     after_help = "The file names the mirror, and has at least source.bootstrap.servers. It may have source.* and \
-target.* (properties of the two clients), topics, exclude, groups, acls, quotas, prefix, topic.SETTING, \
+target.* (properties of the two clients), topics, exclude, groups, groups.exclude, acls, quotas, prefix, topic.SETTING, \
 replication.factor, interval.ms and name."
 )]
 pub struct MirrorArgs {
@@ -38,7 +38,7 @@ pub struct MirrorArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Check addresses, settings and rights, and change nothing
+    /// Check addresses, settings and permissions, show what will not move, and change nothing
     Check(File),
     /// Copy until it is stopped; several processes share the work
     Run {
@@ -54,12 +54,15 @@ enum Verb {
     Wait {
         #[command(flatten)]
         look: Look,
-        /// Wait until this group has stopped at the source and has its positions here; may be repeated
+        /// Wait until this group has stopped at the source and has its offsets here; may be repeated
         #[arg(long, value_name = "ID")]
         group: Vec<String>,
         /// Give up after this time [default: never]
         #[arg(long, value_name = "MS")]
         timeout_ms: Option<u32>,
+        /// Accept the obstacles that `promote --force` accepts
+        #[arg(long)]
+        force: bool,
     },
     /// Let topics take records here, once they have all of the source's
     Promote {
@@ -68,14 +71,18 @@ enum Verb {
         /// How long the source must have taken no record
         #[arg(long, value_name = "MS", default_value_t = 5_000)]
         quiet_ms: u32,
-        /// Also promote topics that may lack a tombstone, or lack old records of the source
+        /// Go on although a topic may lack a tombstone or old records, or a listed topic does not exist
         #[arg(long)]
         force: bool,
+        /// Change nothing: list all obstacles, the topics that still receive records, and the groups that still run at the source
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Let topics take records here at once, without the source and what was not copied
     Failover(Change),
     /// Make topics that exist here mirrors; they refuse producers from then on
-    Adopt {
+    #[command(alias = "adopt")]
+    Demote {
         #[command(flatten)]
         change: Change,
         /// Call a swap off: the topics take records here again, unless the source has promoted its own
@@ -85,7 +92,7 @@ enum Verb {
         #[arg(long, conflicts_with = "undo")]
         force: bool,
     },
-    /// Write the new records of promoted topics to the source, with the positions of groups
+    /// Write the new records of promoted topics to the source, with the offsets of groups
     Return {
         #[command(flatten)]
         change: Change,
@@ -110,6 +117,9 @@ struct Look {
     /// Only the topics whose whole name here matches; may be repeated
     #[arg(long, value_name = "REGEX")]
     topic: Vec<String>,
+    /// Leave out the topics whose whole name here matches; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -119,6 +129,9 @@ struct Change {
     /// The topics whose whole name here matches; may be repeated
     #[arg(long, value_name = "REGEX", required = true)]
     topic: Vec<String>,
+    /// Leave out the topics whose whole name here matches; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude: Vec<String>,
     /// Stop waiting after this time
     #[arg(long, value_name = "MS", default_value_t = 90_000)]
     timeout_ms: u32,
@@ -135,57 +148,65 @@ pub fn run(args: &MirrorArgs, begin_log: fn()) -> Result<(), Failure> {
 async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
     match verb {
         Verb::Check(file) => {
-            print::outlook(output, &Box::pin(commands::check(&*file.open()?)).await?)
+            return print::outlook(output, &Box::pin(commands::check(&*file.open()?)).await?);
         }
         Verb::Run { file, metrics } => Box::pin(serve(&file.open()?, metrics.as_deref())).await?,
-        Verb::Describe(Look { file, topic }) => {
+        Verb::Describe(Look { file, topic, exclude }) => {
+            let order = order(topic, exclude, None, false)?;
             print::description(
                 output,
-                &Box::pin(commands::describe(&*file.open()?, &order(topic, None)?)).await?,
+                &Box::pin(commands::describe(&*file.open()?, &order)).await?,
             );
         }
-        Verb::Wait { look, group, timeout_ms } => {
+        Verb::Wait { look, group, timeout_ms, force } => {
+            let order = order(&look.topic, &look.exclude, *timeout_ms, *force)?;
             let mirror = look.file.open_both().await?;
-            print::waited(
-                output,
-                group,
-                &commands::wait(&mirror, &order(&look.topic, *timeout_ms)?, group).await?,
-            );
+            print::waited(output, group, &commands::wait(&mirror, &order, group).await?);
         }
-        Verb::Promote { change, quiet_ms, force } => {
+        Verb::Promote { change, quiet_ms, force, dry_run } => {
             let quiet = Duration::from_millis((*quiet_ms).into());
-            let order = order(&change.topic, Some(change.timeout_ms.saturating_add(*quiet_ms)))?;
-            print::promoted(
-                output,
-                &commands::promote(&*change.file.open_both().await?, &order, quiet, *force).await?,
-            );
+            let (mirror, order) = change.open(*quiet_ms, *force).await?;
+            if *dry_run {
+                let found = Box::pin(commands::dry_run(&mirror, &order, quiet)).await?;
+                return print::dry_run(output, &found);
+            }
+            print::promoted(output, &commands::promote(&mirror, &order, quiet).await?);
         }
         Verb::Failover(change) => {
+            let order = order(&change.topic, &change.exclude, Some(change.timeout_ms), false)?;
             let mirror = change.file.open_with(false)?;
             mirror.here.look_up(&[]).await?;
-            print::failed_over(output, &commands::failover(&mirror, &change.order()?).await?);
+            order.check_exclusions(&mirror, false).await?;
+            let cuts = commands::failover(&mirror, &order).await?;
+            print::failed_over(output, &cuts, &commands::noted_groups(&mirror, &order).await);
         }
-        Verb::Adopt { change, undo: true, .. } => {
-            let mirror = change.file.open_both().await?;
-            print::reopened(output, &Box::pin(commands::undo(&mirror, &change.order()?)).await?);
+        Verb::Demote { change, undo: true, .. } => {
+            let (mirror, order) = change.open(0, false).await?;
+            print::reopened(output, &Box::pin(commands::undo(&mirror, &order)).await?);
         }
-        Verb::Adopt { change, force, .. } => {
-            let mirror = change.file.open_both().await?;
-            print::adopted(output, &commands::adopt(&mirror, &change.order()?, *force).await?);
+        Verb::Demote { change, force, .. } => {
+            let (mirror, order) = change.open(0, *force).await?;
+            print::demoted(output, &commands::demote(&mirror, &order).await?);
         }
         Verb::Return { change, force } => {
-            let mirror = change.file.open_both().await?;
-            let (partitions, groups) =
-                Box::pin(commands::give_back(&mirror, &change.order()?, *force)).await?;
-            print::returned(output, &partitions, &groups);
+            let (mirror, order) = change.open(0, *force).await?;
+            print::returned(output, &Box::pin(commands::give_back(&mirror, &order)).await?);
         }
     }
     Ok(())
 }
 
-fn order(topics: &[String], timeout_ms: Option<u32>) -> Result<Order, Failure> {
+fn order(
+    topics: &[String],
+    excluded: &[String],
+    timeout_ms: Option<u32>,
+    is_forced: bool,
+) -> Result<Order, Failure> {
     let limit = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
-    Ok(Order::new(topics, limit, |what| eprintln!("{what}"))?)
+    let mut order = Order::new(topics, limit, |what| eprintln!("{what}"))?;
+    order.exclude(excluded)?;
+    order.is_forced = is_forced;
+    Ok(order)
 }
 
 async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failure> {
@@ -208,8 +229,13 @@ async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failur
 }
 
 impl Change {
-    fn order(&self) -> Result<Order, Failure> {
-        order(&self.topic, Some(self.timeout_ms))
+    /// Connects to both clusters. The command may take `extra_ms` longer than its timeout.
+    async fn open(&self, extra_ms: u32, is_forced: bool) -> Result<(Arc<Mirror>, Order), Failure> {
+        let timeout_ms = self.timeout_ms.saturating_add(extra_ms);
+        let order = order(&self.topic, &self.exclude, Some(timeout_ms), is_forced)?;
+        let mirror = self.file.open_both().await?;
+        order.check_exclusions(&mirror, true).await?;
+        Ok((mirror, order))
     }
 }
 

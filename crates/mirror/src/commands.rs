@@ -1,7 +1,7 @@
 //! The steps of a move. Each may be repeated after a failure, and none prints.
 
-mod adopt;
 mod check;
+mod demote;
 mod describe;
 mod failover;
 mod give_back;
@@ -11,12 +11,13 @@ mod retention;
 mod swap;
 mod wait;
 
-pub use adopt::adopt;
 pub(crate) use check::{Outlook, check, check_start};
-pub(crate) use describe::{Description, describe};
+pub use demote::demote;
+pub(crate) use describe::{Description, describe, noted_groups};
 pub use failover::failover;
-pub(crate) use give_back::{Returned, give_back};
+pub(crate) use give_back::{Return, give_back};
 pub use order::{Cut, Order};
+pub(crate) use promote::dry_run;
 pub use promote::promote;
 pub(crate) use swap::undo;
 pub use wait::wait;

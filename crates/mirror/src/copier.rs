@@ -144,15 +144,15 @@ impl Copier {
         let topic = &job.topic.name;
         // The own records of a promoted topic differ from the source too.
         let survey = self.mirror.survey_of(&|name| name == topic).await?;
-        if !survey.topics.first().is_some_and(Topic::is_copied) {
+        if !survey.topics.first().is_some_and(Topic::is_following) {
             return Err(Error::not_yet("the topic is no longer a mirror"));
         }
         job.set_state(State::Stopped, why.to_owned());
         tracing::error!(
             topic,
             partition = job.index,
-            "the copy has stopped for good: {why}; fail over to keep this copy, or \
-             delete the topic here to have it copied anew"
+            "the copy has stopped for good: {why}; this may be the last copy of some records, and \
+             `millrace mirror describe` says what to do"
         );
         self.save(job).await
     }

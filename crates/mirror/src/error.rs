@@ -10,7 +10,7 @@ use millrace_protocol::batch::BatchError;
 /// The outcome of a step.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A failed step. It prints as one sentence.
+/// A failed step. It prints as one sentence, or as a list of obstacles.
 #[derive(Clone, Debug)]
 pub struct Error {
     text: String,
@@ -19,6 +19,11 @@ pub struct Error {
     /// Whether the step may succeed later without an operator.
     pub is_temporary: bool,
 }
+
+/// The reasons for which a command refuses. It names all of them at once, so that an operator does not meet them
+/// one after the other while producers are stopped.
+#[derive(Default)]
+pub struct Obstacles(Vec<String>);
 
 impl Error {
     /// A state that is worth waiting out.
@@ -39,9 +44,46 @@ impl Error {
         Error { text: format!("cannot {doing}: {error}"), code, is_temporary }
     }
 
+    /// The error after a sentence that says where it comes from.
+    pub(crate) fn within(self, context: &str) -> Error {
+        Error { text: format!("{context}: {}", self.text), ..self }
+    }
+
     /// The error with a word on what to do.
     pub(crate) fn advise(self, advice: &str) -> Error {
         Error { text: format!("{}; {advice}", self.text.trim_end_matches('.')), ..self }
+    }
+}
+
+impl Obstacles {
+    pub fn add(&mut self, sentence: String) {
+        self.0.push(sentence);
+    }
+
+    /// The value of a step. A refusal is kept, and gives `None`.
+    pub fn take<T>(&mut self, outcome: Result<T>) -> Result<Option<T>> {
+        match outcome {
+            Err(error) if !error.is_temporary => {
+                self.add(error.text);
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    /// Refuses if there is an obstacle.
+    pub fn check(self) -> Result<()> {
+        match &self.0[..] {
+            [] => Ok(()),
+            [only] => Err(Error::refusal(only)),
+            all => Err(Error::refusal(format!("{} obstacles:\n- {}", all.len(), all.join("\n- ")))),
+        }
+    }
+}
+
+impl<T: fmt::Display> FromIterator<T> for Obstacles {
+    fn from_iter<I: IntoIterator<Item = T>>(sentences: I) -> Obstacles {
+        Obstacles(sentences.into_iter().map(|sentence| sentence.to_string()).collect())
     }
 }
 

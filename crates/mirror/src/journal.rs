@@ -95,6 +95,11 @@ impl Journal {
         }
     }
 
+    /// A name for requests that only validate the creation of a topic.
+    pub fn unused_name(&self) -> String {
+        format!("{}-check", self.topic)
+    }
+
     /// Whether the topic of the notes exists.
     pub async fn exists(&self) -> Result<bool> {
         self.side.look_up(&[&self.topic]).await?;

@@ -3,7 +3,8 @@
 //!
 //! A [`Mirror`] has its `settings`, a `side` for each cluster, and the `journal` of its notes. A `process`
 //! runs a `copier` for its share of the partitions, and one process is also the `manager` of topics, groups
-//! and rights. [`commands`] has the steps of a move, and [`cli`] their command line. `core` decides
+//! and permissions. An `inspection` finds what stands in the way of a promotion. [`commands`] has the steps of a
+//! move, and [`cli`] their command line. `core` decides
 //! without I/O.
 //!
 //! - **No process needs to be alone.** Records and notes are appended only at a stated log end.
@@ -16,6 +17,7 @@ mod copier;
 mod core;
 mod error;
 mod groups;
+mod inspection;
 mod journal;
 mod limits;
 mod manager;
@@ -26,6 +28,7 @@ mod process;
 mod settings;
 mod side;
 mod verify;
+mod wording;
 
 pub use error::{Error, Result};
 pub use mirror::Mirror;

@@ -52,6 +52,19 @@ pub const RETURNED_AT_ONCE: usize = 20_000;
 /// `describe` says that a transaction may hang if it has written nothing for this long.
 pub const LONG_TRANSACTION_MS: i64 = 60_000;
 
+/// A topic that has received a record at the source within this time counts as still written to.
+pub const BUSY_MS: i64 = 600_000;
+/// `check` warns of a compacted topic whose `delete.retention.ms` is shorter.
+pub const SHORT_TOMBSTONES_MS: i64 = 3_600_000;
+/// The names of topics or groups that one sentence lists.
+pub const NAMES_IN_A_SENTENCE: usize = 10;
+/// The pending findings that a waiting command prints in one line.
+pub const PENDING_IN_A_LINE: usize = 5;
+/// The groups that the note of their times names as behind. With more, all groups count as behind.
+pub const NOTED_GROUPS_BEHIND: usize = 2_000;
+/// The manager inspects the mirror for the console once in so many rounds.
+pub const ROUNDS_PER_INSPECTION: u32 = 3;
+
 /// The default of `interval.ms`.
 pub const INTERVAL_MS: u64 = 5_000;
 /// The values of `interval.ms`.

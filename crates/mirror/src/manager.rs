@@ -18,15 +18,17 @@ use tokio::sync::Notify;
 
 use self::agreement::Agreement;
 use crate::error::{Error, Result};
-use crate::journal::{Changes, LEFT_OUT};
+use crate::journal::{Changes, LEFT_OUT, TopicNote};
 use crate::limits::NOTED_LEFT_OUT;
-use crate::mirror::{Mirror, Offer, Survey, Topic, available, partitions_of};
+use crate::mirror::{Mirror, Offer, Survey, Topic, available, check_source, partitions_of};
 use crate::side::Bound;
 
 /// The manager's part of the metrics.
 #[derive(Default)]
 pub struct Report {
     pub stranded: BTreeMap<String, i64>,
+    /// When this cluster last had the progress of each group at the source.
+    pub group_times_ms: BTreeMap<String, i64>,
     pub failed_rounds: u64,
 }
 
@@ -69,12 +71,17 @@ impl Manager {
             };
             // The log has the problems, and the next round notes them.
             let _ = self.mirror.journal.update(&mut decide).await;
+            let now = self.mirror.host().clock.wall();
+            let groups = self.mirror.journal.known().await.groups(now).into_iter();
+            let times = groups.filter_map(|one| Some((one.group, now.get() - one.age_ms?)));
+            self.report.lock().group_times_ms = times.collect();
         })
     }
 
     /// Forgets what it knows, since another process is the manager.
     pub fn resign(&self) {
         self.report.lock().stranded.clear();
+        self.report.lock().group_times_ms.clear();
         *self.agreement.lock() = Agreement::default();
     }
 
@@ -94,12 +101,13 @@ impl Manager {
         let agreed = Box::pin(known.renew(mirror, &survey, &offer)).await;
         let mut outcomes = vec![
             Box::pin(positions::follow(mirror, &survey, &offer, &agreed)).await,
+            Box::pin(self.end_swaps(&survey, &offer)).await,
             Box::pin(topics::create(mirror, &survey, &offer, &self.changed)).await,
             Box::pin(topics::follow_settings(mirror, &survey, &agreed, round)).await,
-            Box::pin(self.report_stranded(&survey, &offer)).await,
             Box::pin(self.forget_deleted(&survey)).await,
         ];
         *self.agreement.lock() = agreed;
+        Box::pin(self.report_stranded(&survey, &offer)).await;
         if has_rights {
             outcomes.push(Box::pin(access::follow_acls(mirror)).await);
             outcomes.push(Box::pin(access::follow_quotas(mirror)).await);
@@ -108,10 +116,35 @@ impl Manager {
         Ok(outcomes)
     }
 
+    /// Lets the demoted topics follow that the source has promoted (MIRROR-17).
+    async fn end_swaps(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+        let mut ended = Vec::from_iter(&survey.topics);
+        ended.retain(|topic| {
+            topic.is_copied() && topic.note.is_swapping && !offer.may_follow(topic)
+        });
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let mut decide = |notes: &Notes, changes: &mut Changes| {
+            for Topic { name, id, note, .. } in &ended {
+                if notes.topic(name, *id).as_ref() == Some(note) {
+                    changes.put(
+                        TopicNote::key(name),
+                        &TopicNote { is_swapping: false, ..note.clone() },
+                    );
+                }
+            }
+        };
+        self.mirror.journal.update(&mut decide).await?;
+        self.changed.notify_one();
+        Ok(())
+    }
+
     /// Notes the chosen topics that are not copied, for a failover. The first is an error of the round.
     async fn note_left_out(&self, survey: &Survey, offer: &Offer) -> Result<()> {
         let left_out = self.mirror.left_out(survey, offer).await;
-        let left_out = map_of(left_out.into_iter().take(NOTED_LEFT_OUT));
+        let left_out = left_out.into_iter().take(NOTED_LEFT_OUT);
+        let left_out = map_of(left_out.map(|(name, finding)| (name, finding.to_string())));
         let mut decide = |notes: &Notes, changes: &mut Changes| {
             if notes.get::<BTreeMap<String, String>>(LEFT_OUT).unwrap_or_default() != left_out {
                 changes.put(LEFT_OUT.to_owned(), &left_out);
@@ -121,9 +154,9 @@ impl Manager {
         left_out.into_values().next().map_or(Ok(()), |why| Err(Error::refusal(why)))
     }
 
-    async fn report_stranded(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+    async fn report_stranded(&self, survey: &Survey, offer: &Offer) {
         let mirror = &*self.mirror;
-        let mut found = stranded(mirror, &survey.topics, offer).await?;
+        let mut found = stranded(mirror, &survey.topics, offer).await;
         let back = Vec::from_iter(survey.topics.iter().filter(|topic| topic.note.is_back).cloned());
         let places = available(mirror.places_here(&back));
         let (ends, _) = mirror.here.offsets(&places, Bound::HighWatermark).await;
@@ -140,7 +173,6 @@ impl Manager {
             }
         }
         report.stranded = found;
-        Ok(())
     }
 
     /// Removes the notes of partitions whose topics were deleted here.
@@ -169,26 +201,8 @@ impl Manager {
     }
 }
 
-/// Refuses a source that is not the cluster which the topics were copied from.
-pub fn check_source(survey: &Survey, offer: &Offer) -> Result<()> {
-    let Some(topic) = survey.topics.iter().find(|topic| topic.origin.cluster != offer.cluster)
-    else {
-        return Ok(());
-    };
-    Err(Error::refusal(format!(
-        "the source is cluster {}, but topic {} was copied from cluster {}; \
-         correct source.bootstrap.servers, or give the mirror of another \
-         cluster another name",
-        offer.cluster, topic.name, topic.origin.cluster
-    )))
-}
-
 /// How many offsets the source has behind the cut of each promoted topic (MIRROR-15).
-pub async fn stranded(
-    mirror: &Mirror,
-    topics: &[Topic],
-    offer: &Offer,
-) -> Result<BTreeMap<String, i64>> {
+pub async fn stranded(mirror: &Mirror, topics: &[Topic], offer: &Offer) -> BTreeMap<String, i64> {
     let mut promoted = Vec::from_iter(topics.iter().filter(|topic| !topic.is_mirror).cloned());
     promoted
         .retain(|topic| !topic.note.is_returned && offer.topics.contains_key(&topic.source_name));
@@ -199,10 +213,8 @@ pub async fn stranded(
             topic.note.cuts.clear();
         }
     }
-    let names = Vec::from_iter(promoted.iter().map(|topic| topic.source_name.clone()));
     // After a swap, the source's later records are copies of ours.
-    let swapped = mirror.source.mirrors_among(&names, None).await?;
-    promoted.retain(|topic| !swapped.contains(&topic.source_name));
+    promoted.retain(|topic| !offer.origins.contains_key(&topic.source_name));
     let places = available(mirror.places_there(&promoted));
     let (ends, _) = mirror.source.offsets(&places, Bound::HighWatermark).await;
     let mut counts = BTreeMap::new();
@@ -212,5 +224,5 @@ pub async fn stranded(
                 (end - topic.cut(index).unwrap_or(0)).max(0);
         }
     }
-    Ok(counts)
+    counts
 }

@@ -11,7 +11,7 @@ use crate::manager::Report;
 use crate::mirror::Mirror;
 
 /// The name of each metric behind `millrace_mirror_`, and its meaning.
-const METRICS: [(&str, &str); 9] = [
+const METRICS: [(&str, &str); 10] = [
     ("lag_records", "Offsets that the source was last known to be ahead."),
     ("lag_seconds", "The longest time since a partition had all that the source had."),
     ("bytes_total", "Bytes of the batches that were appended."),
@@ -23,9 +23,10 @@ const METRICS: [(&str, &str); 9] = [
         "Offsets that the source took after a promotion, or this cluster after a return.",
     ),
     (
-        "failed_rounds_total",
-        "Rounds in which topics, positions, ACLs or quotas were not all copied.",
+        "group_offsets_age_seconds",
+        "The time since this cluster had the progress that a group has made at the source.",
     ),
+    ("failed_rounds_total", "Rounds in which topics, offsets, ACLs or quotas were not all copied."),
     ("fetched_bytes", "Fetched bytes that are not appended yet."),
 ];
 
@@ -55,6 +56,11 @@ pub fn page(mirror: &Mirror, jobs: &[Arc<Job>], report: &Report, fetched_bytes: 
     }
     for (topic, count) in &report.stranded {
         add("stranded_records", &format!(",topic=\"{topic}\""), *count as f64);
+    }
+    for (group, time_ms) in &report.group_times_ms {
+        let group = group.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        let age = (now.get() - time_ms).max(0) as f64 / 1e3;
+        add("group_offsets_age_seconds", &format!(",group=\"{group}\""), age);
     }
     add("failed_rounds_total", "", report.failed_rounds as f64);
     add("fetched_bytes", "", fetched_bytes as f64);

@@ -1,22 +1,22 @@
 //! One mirror: its two clusters, and the topics that it has in each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
-use millrace_command_support::topic_filter::TopicFilter;
+use millrace_command_support::mirror_notes::{Finding, Level};
 use millrace_host::Host;
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{ErrorCode, MirrorOf, TopicId, map_of, set_of};
+use millrace_model::{ErrorCode, MirrorOf, TopicId, set_of};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 
 use crate::error::{Error, Result};
 use crate::journal::{Journal, TopicNote};
 use crate::settings::{Settings, is_internal};
-use crate::side::{LedPartition, Offsets, Side, value_of};
+use crate::side::{Bound, LedPartition, Offsets, Side, value_of};
 
-const POLICY: &str = "cleanup.policy";
+pub const POLICY: &str = "cleanup.policy";
 pub const TOMBSTONES: &str = "delete.retention.ms";
 
 /// A mirror, as its processes and commands see it.
@@ -58,6 +58,10 @@ pub struct Offer {
     pub topics: BTreeMap<String, Arc<TopicMetadata>>,
     /// The chosen topics that are left out, since they would be copied in a circle.
     pub echoes: Vec<String>,
+    /// What the topics follow that are mirrors themselves.
+    pub origins: BTreeMap<String, MirrorOf>,
+    /// The topics that may be mirrors, since this client may not read their settings.
+    unreadable: BTreeSet<String>,
 }
 
 impl Topic {
@@ -68,12 +72,17 @@ impl Topic {
             return Some(format!("the source is now cluster {cluster}, and was {known}"));
         }
         let is_other = *topic != id && !topic.0.is_zero() && !id.0.is_zero();
-        is_other.then(|| "the source's topic was deleted and made anew".to_owned())
+        is_other.then(|| "the source's topic was deleted and created again".to_owned())
     }
 
-    /// Whether processes copy it.
+    /// Whether it is a mirror whose failover has not begun.
     pub fn is_copied(&self) -> bool {
         self.is_mirror && !self.note.has_gap()
+    }
+
+    /// Whether processes copy its records and offsets now. They do not during a swap.
+    pub fn is_following(&self) -> bool {
+        self.is_copied() && !self.note.is_swapping
     }
 
     /// How many offsets it has taken since its `return`, if its logs have these ends.
@@ -91,7 +100,7 @@ impl Topic {
         let place = if self.note.is_back {
             "here, written after the return; move its producers to the source"
         } else {
-            "at the source behind the cut; move its producers here"
+            "at the source, written after the promotion; move its producers here"
         };
         format!("{count} records are stranded {place}")
     }
@@ -103,6 +112,21 @@ impl Topic {
 }
 
 impl Offer {
+    /// Whether the source's topic of this name is a mirror of the topic with this id here.
+    pub fn is_mirror_of(&self, source_name: &str, id: TopicId) -> bool {
+        self.origins.get(source_name).is_some_and(|origin| origin.topic == id)
+    }
+
+    /// Whether the source's topic is a mirror of `topic`.
+    pub fn follows(&self, topic: &Topic) -> bool {
+        self.is_mirror_of(&topic.source_name, topic.id)
+    }
+
+    /// Like [`Offer::follows`], and also true if the source does not tell.
+    pub fn may_follow(&self, topic: &Topic) -> bool {
+        self.follows(topic) || self.unreadable.contains(&topic.source_name)
+    }
+
     /// Why the source's topic of that name is not the one that `topic` follows.
     pub fn replacement_of(&self, topic: &Topic) -> Option<String> {
         topic.replacement(&self.cluster, self.topics.get(&topic.source_name)?.id)
@@ -121,6 +145,14 @@ impl Mirror {
         let here = Side::new(here, "in this cluster");
         let journal = Journal::new(&settings.name, &here);
         Arc::new(Mirror { settings, source: Side::new(source, "at the source"), here, journal })
+    }
+
+    /// The source's mirror of this cluster, which has this name. Only its inspection may be used, and that goes by
+    /// this mirror's choice of topics and groups.
+    pub(crate) fn opposite(&self, name: &str) -> Arc<Mirror> {
+        let mut settings = self.settings.clone();
+        name.clone_into(&mut settings.name);
+        Mirror::new(settings, self.here.client.clone(), self.source.client.clone())
     }
 
     pub(crate) fn host(&self) -> &Host {
@@ -153,8 +185,7 @@ impl Mirror {
             for topic in listed {
                 let value = |key| value_of(settings.get(&topic.name)?, key);
                 let id = topic.id.0.to_string();
-                let note = notes.get::<TopicNote>(&TopicNote::key(&topic.name));
-                let note = note.filter(|note| note.id == id).unwrap_or_default();
+                let note = notes.topic(&topic.name, topic.id).unwrap_or_default();
                 let former = (!note.cuts.is_empty()).then_some(note.origin.as_str());
                 let origin = value(MirrorOf::SETTING).or(former).and_then(MirrorOf::parse);
                 let (Some(origin), Some(policy)) =
@@ -185,14 +216,27 @@ impl Mirror {
     /// Looks at the source.
     pub(crate) async fn offer(&self) -> Result<Offer> {
         let cluster = self.source.look_up(&[]).await?;
-        let prefix = self.settings.topics.as_ref().map_or("", TopicFilter::prefix);
+        let prefix = self.settings.topics.as_ref().map_or("", |topics| topics.prefix());
         let choice = |name: &str, is_internal: bool| !is_internal && self.settings.has_topic(name);
         let listed = self
             .source
             .ask("list the topics", self.source.client.find_topics(prefix, &choice))
             .await?;
-        let topics = listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
-        let mut offer = Offer { cluster, topics, echoes: Vec::new() };
+        let mut offer = Offer {
+            cluster,
+            topics: listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            echoes: Vec::new(),
+            origins: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
+        };
+        if self.source.has_mirrors().await? {
+            let names = Vec::from_iter(offer.topics.keys().cloned());
+            let settings = self.source.settings(&names, &[MirrorOf::SETTING], None).await?;
+            offer.unreadable.extend(names.into_iter().filter(|name| !settings.contains_key(name)));
+            offer.origins.extend(settings.into_iter().filter_map(|(name, entries)| {
+                Some((name, MirrorOf::parse(value_of(&entries, MirrorOf::SETTING)?)?))
+            }));
+        }
         if !self.settings.prefix.is_empty() {
             Box::pin(self.drop_echoes(&mut offer)).await?;
         }
@@ -203,15 +247,12 @@ impl Mirror {
     /// with prefixes in a circle would otherwise make topics without end.
     async fn drop_echoes(&self, offer: &mut Offer) -> Result<()> {
         let own = self.here.look_up(&[]).await?;
-        let names = Vec::from_iter(offer.topics.keys().cloned());
-        for (name, settings) in self.source.settings(&names, &[MirrorOf::SETTING], None).await? {
-            let origin = value_of(&settings, MirrorOf::SETTING).and_then(MirrorOf::parse);
-            let Some(origin) = origin else { continue };
+        for (name, origin) in &offer.origins {
             // Clusters from one image may share their id.
             let is_own = origin.cluster == own && own != offer.cluster;
             if is_own || name.contains(&self.settings.prefix) {
-                offer.topics.remove(&name);
-                offer.echoes.push(name);
+                offer.topics.remove(name);
+                offer.echoes.push(name.clone());
             }
         }
         Ok(())
@@ -230,47 +271,98 @@ impl Mirror {
         missing.cloned().collect()
     }
 
-    /// The topics that the file chooses and that will not be copied, by their names here, each with a sentence.
+    /// The topics that the file chooses and that will not be copied, by their names here.
     pub(crate) async fn left_out(
         &self,
         survey: &Survey,
         offer: &Offer,
-    ) -> BTreeMap<String, String> {
+    ) -> BTreeMap<String, Finding> {
         let missing = self.missing(survey, offer).await;
         let copied = set_of(survey.topics.iter().map(|topic| &topic.source_name).chain(&missing));
-        let notes = self.journal.known().await;
-        let was_adopted = |name: &str| {
-            notes.get::<TopicNote>(&TopicNote::key(name)).is_some_and(|note| note.is_adopted)
-        };
-        let left = offer.topics.keys().filter(|name| !copied.contains(name)).map(|name| {
-            let name = self.settings.name_here(name);
-            let why = match survey.others.get(&name) {
-                Some(Some(other)) => format!(
-                    "it belongs to the mirror {other}; set name={other} if this is that \
-             mirror's file"
+        let mut left = BTreeMap::new();
+        for source_name in offer.topics.keys().filter(|name| !copied.contains(name)) {
+            let name = self.settings.name_here(source_name);
+            let (why, remedy) = match survey.others.get(&name) {
+                Some(Some(other)) => (
+                    format!("it belongs to the mirror {other}"),
+                    format!("set name={other} if this is that mirror's file, or add it to exclude"),
                 ),
-                Some(None) if was_adopted(&name) => {
-                    "its adoption was undone or interrupted; adopt it again, stop this mirror"
-                        .to_owned()
-                }
-                Some(None) if name == SCHEMAS => {
-                    "this cluster has its own, whose ids name other schemas; readers of copied \
-                     records need the source's registry, so remove an unused registry here"
-                        .to_owned()
-                }
                 Some(None) => {
-                    "this cluster has an ordinary topic of that name; delete that if it was \
-             made by mistake"
-                        .to_owned()
+                    let (why, remedy) = self.why_occupied(offer, source_name, &name).await;
+                    (why.to_owned(), remedy.to_owned())
                 }
-                None => "it was promoted and then deleted here; have it copied anew with \
-             `millrace mirror adopt`"
-                    .to_owned(),
+                None => (
+                    "it was promoted and then deleted here".to_owned(),
+                    "add it to exclude, or have it copied again with `millrace mirror demote`"
+                        .to_owned(),
+                ),
             };
-            let sentence = format!("{name} is not copied, since {why}, or add it to exclude");
-            (name, sentence)
-        });
-        map_of(left)
+            let problem = format!("{name} is not copied, since {why}");
+            left.insert(name, Finding { level: Level::Obstacle, problem, remedy });
+        }
+        left
+    }
+
+    /// The cause and the remedy for a name that an ordinary topic has here. That topic may be in use, so its
+    /// deletion is advised only if it has never had a record (MIRROR-21).
+    async fn why_occupied(
+        &self,
+        offer: &Offer,
+        source_name: &str,
+        name: &str,
+    ) -> (&'static str, &'static str) {
+        let here = self.here.client.cached_topic(name);
+        if here.as_ref().is_some_and(|here| offer.is_mirror_of(source_name, here.id)) {
+            return (
+                "it takes records here, and the source's topic is its mirror",
+                "this file has the wrong direction, so use the other site's file, or swap the sites \
+                 with `millrace mirror demote`",
+            );
+        }
+        if name == SCHEMAS {
+            return (
+                "this cluster has its own, whose ids name other schemas",
+                "add it to exclude, and keep the source's registry for the readers of copied records; \
+                 the manual's page on schemas says how to import its schemas",
+            );
+        }
+        let indexes = 0..here.map_or(1, |here| here.partitions.len() as i32);
+        let places = all(indexes.map(|index| self.here.place(name, index)).collect());
+        let is_empty = match places {
+            Ok(places) => {
+                let ends = self.here.all_offsets(&places, Bound::End).await;
+                ends.is_ok_and(|ends| ends.iter().all(|end| *end == 0))
+            }
+            Err(_) => false,
+        };
+        if is_empty {
+            return (
+                "this cluster has an empty topic of that name, which a client may have created",
+                "stop that client and delete the empty topic here, or add it to exclude",
+            );
+        }
+        (
+            "this cluster has an ordinary topic of that name, with records",
+            "add it to exclude; if it is an earlier copy that is to follow again, run `millrace mirror \
+             demote`",
+        )
+    }
+
+    /// The names here of the chosen topics that only this cluster has, and of those that only the source has.
+    pub(crate) fn one_sided(
+        &self,
+        survey: &Survey,
+        offer: &Offer,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> (Vec<String>, Vec<String>) {
+        let ours = survey.topics.iter().map(|topic| &topic.name).chain(survey.others.keys());
+        let ours = set_of(ours.cloned());
+        let theirs = set_of(offer.topics.keys().map(|name| self.settings.name_here(name)));
+        let only_here = ours
+            .difference(&theirs)
+            .filter(|name| self.settings.has_topic(&name[self.settings.prefix.len()..]));
+        let only_there = theirs.difference(&ours).filter(|name| is_wanted(name));
+        (only_here.cloned().collect(), only_there.cloned().collect())
     }
 
     /// The setting of a mirror of this topic of the source.
@@ -328,7 +420,7 @@ impl Mirror {
             match error.code {
                 Some(ErrorCode::UnknownTopicId) => {}
                 Some(ErrorCode::ClusterAuthorizationFailed) => {
-                    return Err(lacks_right(&self.here, "Alter on the cluster"));
+                    return Err(self.here.lacks("Alter on the cluster"));
                 }
                 _ => return Err(error),
             }
@@ -352,10 +444,16 @@ pub fn available<T>(results: Vec<Result<T>>) -> Vec<T> {
     results.into_iter().flatten().collect()
 }
 
-/// The refusal for a missing right.
-pub fn lacks_right(side: &Side, right: &str) -> Error {
-    Error::refusal(format!(
-        "the mirror's user {} lacks {right}; grant it with `millrace acls`",
-        side.label
-    ))
+/// Refuses a source that is not the cluster which the topics were copied from.
+pub fn check_source(survey: &Survey, offer: &Offer) -> Result<()> {
+    let Some(topic) = survey.topics.iter().find(|topic| topic.origin.cluster != offer.cluster)
+    else {
+        return Ok(());
+    };
+    Err(Error::refusal(format!(
+        "the source is cluster {}, but topic {} was copied from cluster {}; \
+         correct source.bootstrap.servers, or give the mirror of another \
+         cluster another name",
+        offer.cluster, topic.name, topic.origin.cluster
+    )))
 }

@@ -1,11 +1,13 @@
-//! `millrace mirror run`: three loops that give signs of life, choose this process's partitions, and do the
-//! manager's rounds if it is the oldest process (MIRROR-10).
+//! `millrace mirror run`: loops that give signs of life and choose this process's partitions. The oldest process
+//! also does the manager's rounds, and notes its findings for the console (MIRROR-10).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join3};
-use millrace_command_support::mirror_notes::{Notes, PROCESSES, ProcessNote};
+use futures::future::{BoxFuture, join4};
+use millrace_command_support::mirror_notes::{
+    Finding, Level, Notes, PROCESSES, ProcessNote, READINESS, Readiness,
+};
 use millrace_host::TaskHandle;
 use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_model::{Timestamp, TopicId, map_of};
@@ -15,8 +17,9 @@ use tokio::time::{sleep, timeout, timeout_at};
 use crate::copier::{Copier, Job};
 use crate::core::members::{Members, owner};
 use crate::error::Result;
+use crate::inspection::{Goal, Inspection};
 use crate::journal::{Changes, TOPICS, TopicNote};
-use crate::limits::{FAREWELL, PAUSE};
+use crate::limits::{FAREWELL, NOTE_BATCH_BYTES, PAUSE, ROUNDS_PER_INSPECTION};
 use crate::manager::Manager;
 use crate::metrics;
 use crate::mirror::{Mirror, Topic};
@@ -72,10 +75,11 @@ impl Process {
     /// Copies until the future is dropped. It outlasts all errors of both clusters.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            join3(
+            join4(
                 Box::pin(self.keep_alive()),
                 Box::pin(self.keep_share()),
                 Box::pin(self.keep_managing()),
+                Box::pin(self.keep_inspecting()),
             )
             .await;
         })
@@ -199,7 +203,7 @@ impl Process {
         }
         let mut jobs = self.jobs.lock();
         let mut before = std::mem::take(&mut *jobs);
-        for topic in topics.into_iter().filter(Topic::is_copied).map(Arc::new) {
+        for topic in topics.into_iter().filter(Topic::is_following).map(Arc::new) {
             let own = (0..topic.partitions)
                 .filter(|index| owner(&living, topic.id, *index) == Some(&self.key));
             for (index, rank) in own.zip(0..) {
@@ -231,6 +235,45 @@ impl Process {
             let _ = timeout_at(next, self.appointed.notified()).await;
         }
     }
+
+    /// It is a loop of its own, so that a slow inspection delays no offsets.
+    async fn keep_inspecting(&self) {
+        let mirror = &*self.mirror;
+        loop {
+            sleep(mirror.settings.times.round * ROUNDS_PER_INSPECTION).await;
+            if !self.is_manager() {
+                continue;
+            }
+            let inspected_ms = mirror.host().clock.wall().get();
+            let mut inspection = Inspection::new(mirror, &|_| true, Goal::Following, false);
+            let readiness = match Box::pin(inspection.look()).await {
+                Ok(found) => shortened(found.readiness),
+                Err(error) => {
+                    let level = if error.is_temporary { Level::Pending } else { Level::Obstacle };
+                    let finding =
+                        Finding { level, problem: error.to_string(), remedy: String::new() };
+                    Readiness { inspected_ms, findings: vec![finding], ..Readiness::default() }
+                }
+            };
+            // The console shows the age of the last note, and the next inspection tries again.
+            let mut decide =
+                |_: &Notes, changes: &mut Changes| changes.put(READINESS.to_owned(), &readiness);
+            let _ = mirror.journal.update(&mut decide).await;
+        }
+    }
+}
+
+/// Halves the lists until they fit into a note.
+fn shortened(mut readiness: Readiness) -> Readiness {
+    while serde_json::to_vec(&readiness).map_or(0, |bytes| bytes.len()) > NOTE_BATCH_BYTES / 2 {
+        let Readiness { findings, busy_topics, groups, is_partial, .. } = &mut readiness;
+        let longest = findings.len().max(busy_topics.len()).max(groups.len());
+        findings.truncate(longest / 2);
+        busy_topics.truncate(longest / 2);
+        groups.truncate(longest / 2);
+        *is_partial = true;
+    }
+    readiness
 }
 
 /// How many topics a command has begun to promote or to fail over.

@@ -1,6 +1,7 @@
 //! What the file of a mirror says, apart from the properties of its two clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_command_support::mirror_notes::TOPIC_PREFIX;
@@ -14,11 +15,12 @@ use crate::error::{Error, Result};
 use crate::limits::{INTERVAL_MS, INTERVALS_MS, MAX_NAME_BYTES, Times};
 
 /// The keys that a misspelt one may mean.
-const KEYS: [&str; 11] = [
+const KEYS: [&str; 12] = [
     "name",
     "topics",
     "exclude",
     "groups",
+    "groups.exclude",
     "acls",
     "quotas",
     "prefix",
@@ -31,14 +33,17 @@ const KEYS: [&str; 11] = [
 const KAFKAS_TIERS: &str = "__remote_log_metadata";
 
 /// The settings of one mirror.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     pub(crate) name: String,
     /// `None` stands for all topics.
-    pub(crate) topics: Option<TopicFilter>,
-    exclude: Option<TopicFilter>,
+    pub(crate) topics: Option<Arc<TopicFilter>>,
+    /// The alternatives of which `topics` consists.
+    pub(crate) listed_topics: Arc<[Alternative]>,
+    exclude: Option<Arc<TopicFilter>>,
     /// `None` stands for no groups.
-    pub(crate) groups: Option<TopicFilter>,
+    pub(crate) groups: Option<Arc<TopicFilter>>,
+    excluded_groups: Option<Arc<TopicFilter>>,
     pub(crate) copies_acls: bool,
     pub(crate) copies_quotas: bool,
     pub(crate) prefix: String,
@@ -48,6 +53,38 @@ pub struct Settings {
     pub(crate) times: Times,
     /// A hash of the lines that choose the topics. Only processes with the same one share partitions.
     pub(crate) choice: String,
+}
+
+/// One of the names or patterns that an expression lists.
+#[derive(Debug)]
+pub struct Alternative {
+    pub text: String,
+    pub filter: TopicFilter,
+}
+
+impl Alternative {
+    /// Splits an expression at the commas and bars that are outside of all brackets.
+    fn all_of(expression: &str) -> Arc<[Alternative]> {
+        let mut depth = 0;
+        let parts = expression.trim_matches(['"', '\'']).split(|letter| {
+            depth += i32::from("([{".contains(letter)) - i32::from(")]}".contains(letter));
+            depth == 0 && ",|".contains(letter)
+        });
+        let alternatives =
+            parts.map(str::trim).filter(|part| !part.is_empty()).filter_map(|part| {
+                Some(Alternative {
+                    text: part.replace("\\.", "."),
+                    filter: TopicFilter::new(part).ok()?,
+                })
+            });
+        // A flag such as (?i) applies to the later alternatives too.
+        alternatives.filter(|_| !expression.starts_with("(?")).collect()
+    }
+
+    /// Whether it stands for one topic.
+    pub fn is_name(&self) -> bool {
+        !self.text.contains(['*', '+', '?', '[', '(', '{', '\\'])
+    }
 }
 
 impl Settings {
@@ -61,8 +98,10 @@ impl Settings {
         let mut settings = Settings {
             name: name.to_owned(),
             topics: None,
+            listed_topics: Arc::default(),
             exclude: None,
             groups: None,
+            excluded_groups: None,
             copies_acls: false,
             copies_quotas: false,
             prefix: String::new(),
@@ -105,16 +144,20 @@ impl Settings {
             || wrong("a regular expression over whole names, such as orders|billing-.*");
         let filter = || {
             (!value.is_empty())
-                .then(|| TopicFilter::new(value).map_err(|_| expression()))
+                .then(|| TopicFilter::new(value).map(Arc::new).map_err(|_| expression()))
                 .transpose()
         };
         let flag =
             || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong("true or false"));
         match key {
             "name" => self.name = value.to_owned(),
-            "topics" => self.topics = Some(filter()?.ok_or_else(expression)?),
+            "topics" => {
+                self.topics = Some(filter()?.ok_or_else(expression)?);
+                self.listed_topics = Alternative::all_of(value);
+            }
             "exclude" => self.exclude = filter()?,
             "groups" => self.groups = filter()?,
+            "groups.exclude" => self.excluded_groups = filter()?,
             "acls" => self.copies_acls = flag()?,
             "quotas" => self.copies_quotas = flag()?,
             "prefix" if TopicName::new(&format!("{value}t")).is_err() || is_internal(value) => {
@@ -144,12 +187,18 @@ impl Settings {
     pub(crate) fn has_topic(&self, name: &str) -> bool {
         !is_internal(name)
             && self.topics.as_ref().is_none_or(|topics| topics.matches(name))
-            && !self.exclude.as_ref().is_some_and(|exclude| exclude.matches(name))
+            && !self.is_excluded(name)
+    }
+
+    /// Whether `exclude` matches a name at the source.
+    pub(crate) fn is_excluded(&self, name: &str) -> bool {
+        self.exclude.as_ref().is_some_and(|exclude| exclude.matches(name))
     }
 
     /// Whether the positions of this group are to be copied.
     pub(crate) fn has_group(&self, id: &str) -> bool {
         self.groups.as_ref().is_some_and(|groups| groups.matches(id))
+            && !self.excluded_groups.as_ref().is_some_and(|excluded| excluded.matches(id))
     }
 
     /// Whether ACLs or quotas are to be copied.
@@ -211,6 +260,22 @@ mod tests {
         ] {
             let said = read(text).unwrap_err().to_string();
             assert!(said.contains(expected), "{text}: {said}");
+        }
+    }
+
+    #[test]
+    fn the_listed_topics_are_names_or_patterns() {
+        for (topics, expected) in [
+            ("a, b.v1|c-.*,", "name a, name b.v1, pattern c-.*"),
+            ("x-(a|b),y[,z]", "pattern x-(a|b), pattern y[,z]"),
+            ("a|b # only these", "name a, name b # only these"),
+            ("(?i)a|b", ""),
+        ] {
+            let settings = read(&format!("topics={topics}")).unwrap();
+            let parts = settings.listed_topics.iter().map(|part| {
+                format!("{} {}", if part.is_name() { "name" } else { "pattern" }, part.text)
+            });
+            assert_eq!(Vec::from_iter(parts).join(", "), expected);
         }
     }
 

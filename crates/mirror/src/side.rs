@@ -14,6 +14,7 @@ use millrace_client::{BrokerNode, ClientError, ClusterClient, KafkaRequest, Topi
 use millrace_host::Mutex;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, MirrorOf, TopicId, set_of};
+use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -86,6 +87,33 @@ impl Side {
             self.client.note_stale_metadata();
         }
         Error::of(format_args!("{doing} {}", self.label), error)
+    }
+
+    /// The refusal for a missing permission.
+    pub fn lacks(&self, permission: &str) -> Error {
+        Error::refusal(format!(
+            "the mirror's user {} lacks {permission}; grant it with `millrace acls`",
+            self.label
+        ))
+    }
+
+    /// Replaces a broker's refusal of an operation on the cluster, which may be a dump of the whole request.
+    pub fn name_permission(&self, error: Error, operation: &str) -> Error {
+        if error.code == Some(ErrorCode::ClusterAuthorizationFailed) {
+            return self.lacks(&format!("{operation} on the cluster"));
+        }
+        error
+    }
+
+    /// Whether the cluster is a Millrace that can have mirrors. They came in the same release as this request.
+    pub async fn has_mirrors(&self) -> Result<bool> {
+        let asking = async {
+            match self.client.version_of::<CallRegistryRequest>().await {
+                Err(ClientError::NeedsMillrace { .. }) => Ok(false),
+                version => version.map(|_| true),
+            }
+        };
+        self.ask("ask for the versions of requests", asking).await
     }
 
     /// Words the error code of an answer.
@@ -266,7 +294,8 @@ impl Side {
         })
     }
 
-    fn no_answer(&self, place: &LedPartition) -> Error {
+    /// The error for a partition that its leader's answer lacks.
+    pub fn no_answer(&self, place: &LedPartition) -> Error {
         Error::not_yet(format!("the leader {} says nothing of {place}", self.label))
     }
 
@@ -279,6 +308,8 @@ impl Side {
         node: Option<&BrokerNode>,
     ) -> Result<BTreeMap<String, SharedConfigs>> {
         const DOING: &str = "read the settings of topics";
+        const DENIED: [ErrorCode; 2] =
+            [ErrorCode::TopicAuthorizationFailed, ErrorCode::ClusterAuthorizationFailed];
         let keys =
             (!keys.is_empty()).then(|| Vec::from_iter(keys.iter().map(|key| (*key).to_owned())));
         let mut found = BTreeMap::new();
@@ -301,7 +332,7 @@ impl Side {
             for (name, settings) in shared_configs::results(answer) {
                 match settings {
                     Ok(settings) => _ = found.insert(name, settings),
-                    Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {}
+                    Err(error) if error.code().is_some_and(|code| DENIED.contains(&code)) => {}
                     Err(error) => {
                         return Err(
                             self.failed(format_args!("read the settings of {name}"), &error)

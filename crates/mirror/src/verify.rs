@@ -79,10 +79,7 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
     let Logs { end, source_start, source_end, .. } = *logs;
     if source_end < end {
         let shorter = format!("the source ends at offset {source_end}, and this copy at {end}");
-        // While two clusters swap their roles, the source still copies from here (MIRROR-17).
-        let mirrors =
-            mirror.source.mirrors_among(std::slice::from_ref(&topic.source_name), None).await?;
-        if !mirrors.is_empty() || mirror.source.offset(&logs.there, Bound::End).await? >= end {
+        if mirror.source.offset(&logs.there, Bound::End).await? >= end {
             return Err(Error::not_yet(format!("{shorter}, but the source is still catching up")));
         }
         return Ok(Some(shorter));
@@ -118,7 +115,8 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
         }
         (None, None) if topic.note.is_adopted && tail.has_records() => {
             // A source that had copied this whole log may have compacted its last records since.
-            let cut = Box::pin(opposite::cut(mirror, &logs.there, &logs.here)).await?;
+            let note = Box::pin(opposite::note_of(mirror, &logs.there, topic.id)).await?;
+            let cut = note.and_then(|note| note.cuts.get(logs.there.index as usize).copied());
             let lacks = format!("the source lacks the last records before offset {end}");
             return Ok((cut != Some(end)).then_some(lacks));
         }

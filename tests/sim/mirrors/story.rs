@@ -25,7 +25,7 @@ const QUIET: Duration = Duration::from_millis(100);
 pub enum Ending {
     Promotion,
     Failover,
-    /// The source adopts the topic, and follows the target after the promotion.
+    /// The source demotes the topic, and follows the target after the promotion.
     Swap,
     /// The source loses records that the mirror has. A failover follows.
     UncleanElection,
@@ -35,12 +35,11 @@ pub enum Ending {
 type Command<T> = fn(Arc<Mirror>, Order) -> BoxFuture<'static, millrace_mirror::Result<T>>;
 
 const PROMOTE: Command<Vec<Cut>> =
-    |mirror, order| Box::pin(async move { commands::promote(&mirror, &order, QUIET, false).await });
+    |mirror, order| Box::pin(async move { commands::promote(&mirror, &order, QUIET).await });
 const FAIL_OVER: Command<Vec<Cut>> =
     |mirror, order| Box::pin(async move { commands::failover(&mirror, &order).await });
-const ADOPT: Command<()> = |mirror, order| {
-    Box::pin(async move { commands::adopt(&mirror, &order, false).await.map(drop) })
-};
+const DEMOTE: Command<()> =
+    |mirror, order| Box::pin(async move { commands::demote(&mirror, &order).await.map(drop) });
 const WAIT: Command<()> =
     |mirror, order| Box::pin(async move { commands::wait(&mirror, &order, &[]).await.map(drop) });
 const WAIT_FOR_GROUP: Command<()> = |mirror, order| {
@@ -304,7 +303,7 @@ impl Run {
         self.calm_down()?;
         self.write_both(At::Source)?;
         self.cluster.clients[2].kill();
-        self.backwards(|run| run.repeat(100, ADOPT).map(|()| run.start_process(2)))?;
+        self.backwards(|run| run.repeat(100, DEMOTE).map(|()| run.start_process(2)))?;
         let cuts = self.command(PROMOTE)?;
         self.insist("the history", Run::learn_history)?;
         let here = self.go_on_here(&cuts)?;

@@ -2,25 +2,67 @@
 
 use std::collections::BTreeSet;
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::mirror_notes::{Finding, GroupRow, GroupStatus, Level, Readiness};
 use millrace_command_support::output::Output;
 use millrace_command_support::table::Table;
 use millrace_model::Timestamp;
 use serde_json::json;
 
-use crate::commands::{Cut, Description, Outlook, Returned};
+use crate::commands::{Cut, Description, Outlook, Return};
+use crate::wording::listed;
 
-pub fn outlook(output: Output, found: &Outlook) {
-    let Outlook { source, topics, partitions, groups, notes } = found;
-    notes.iter().for_each(|note| output.line(note));
+/// The cell of a figure that is unknown or does not apply.
+const NONE: &str = "-";
+
+pub fn outlook(output: Output, found: &Outlook) -> Result<(), Failure> {
+    let Outlook { source, topics, partitions, groups, inventory, .. } = found;
     let text = format!(
-        "The mirror can copy {topics} topic(s) with {partitions} partition(s), \
-         and {groups} group(s), from cluster {source}."
+        "The mirror copies {topics} topic(s) with {partitions} partition(s), \
+         and {groups} group(s), from cluster {source}.\n"
     );
     output.print(text, &json!(found));
+    for (subject, sentence) in &inventory.lines {
+        output.line(format!("{:<13}{sentence}", format!("{subject}:")));
+    }
+    findings(output, &found.findings);
+    match found.findings.iter().filter(|finding| finding.level == Level::Obstacle).count() {
+        0 => Ok(()),
+        count => Err(Failure::new(format!("the check has found {count} obstacle(s)"))),
+    }
+}
+
+pub fn dry_run(output: Output, found: &Readiness) -> Result<(), Failure> {
+    let count = found.findings.iter().filter(|finding| finding.level != Level::Warning).count();
+    let mut running = Vec::from_iter(&found.groups);
+    running.retain(|row| row.state.starts_with("runs-"));
+    let mut document = json!(found);
+    document["is_ready"] = json!(count == 0);
+    output.print("This is a dry run, which changes nothing.", &document);
+    let busy = found.busy_topics.iter();
+    let busy = busy.map(|row| vec![row.topic.clone(), row.last_record_seconds.to_string()]);
+    if !found.busy_topics.is_empty() {
+        output.line(
+            "\nThese topics still receive records at the source. Stop their producers first:",
+        );
+    }
+    table(output, &["TOPIC", "LAST-RECORD-SECONDS"], busy.collect());
+    if !running.is_empty() {
+        output.line("\nThese groups still run at the source, where they will get no new records:");
+    }
+    group_table(output, running);
+    findings(output, &found.findings);
+    if count > 0 {
+        return Err(Failure::new(format!(
+            "the promotion is not ready: see {count} finding(s) above"
+        )));
+    }
+    output.line("\nNo obstacle was found. `promote` will succeed once the producers have stopped.");
+    Ok(())
 }
 
 pub fn description(output: Output, found: &Description) {
-    let Description { mirror, processes, topics, groups, problems } = found;
+    let Description { mirror, processes, topics, readiness, .. } = found;
     output.print(
         format!(
             "Mirror {mirror} has {} topic(s) and {processes} running process(es).",
@@ -29,32 +71,30 @@ pub fn description(output: Output, found: &Description) {
         &json!(found),
     );
     let rows = topics.iter().map(|row| {
-        let copied = format!("{}%", row.copied_percent);
+        let is_copied = ["copying", "following", "waiting"].contains(&row.status);
+        let figure = |text: String| if is_copied { text } else { NONE.to_owned() };
         vec![
             row.topic.clone(),
-            row.state.to_owned(),
+            row.status.to_owned(),
             row.partitions.to_string(),
-            copied,
-            row.lag_records.to_string(),
-            row.lag_seconds.to_string(),
+            figure(format!("{}%", row.copied_percent)),
+            figure(row.lag_records.to_string()),
+            figure(row.lag_seconds.to_string()),
+            cell(row.last_record_seconds),
         ]
     });
-    table(
-        output,
-        &["TOPIC", "STATE", "PARTITIONS", "COPIED", "LAG-RECORDS", "LAG-SECONDS"],
-        rows.collect(),
-    );
-    let rows = groups.iter().map(|row| {
-        vec![
-            row.group.escape_debug().to_string(),
-            row.state.to_owned(),
-            row.lag_records.to_string(),
-        ]
-    });
-    table(output, &["GROUP", "STATE", "LAG-RECORDS"], rows.collect());
-    if !problems.is_empty() {
-        output.line(format!("\n{}", problems.join("\n")));
-    }
+    let header = [
+        "TOPIC",
+        "STATE",
+        "PARTITIONS",
+        "COPIED",
+        "LAG-RECORDS",
+        "LAG-SECONDS",
+        "LAST-RECORD-SECONDS",
+    ];
+    table(output, &header, rows.collect());
+    group_table(output, &readiness.groups);
+    findings(output, &readiness.findings);
 }
 
 pub fn waited(output: Output, groups: &[String], other_topics: &BTreeSet<String>) {
@@ -64,7 +104,7 @@ pub fn waited(output: Output, groups: &[String], other_topics: &BTreeSet<String>
     }
     for topic in other_topics {
         eprintln!(
-            "WARN: the positions in topic {topic} were not waited for, since it is \
+            "WARN: the offsets in topic {topic} were not waited for, since it is \
              no chosen topic of the mirror"
         );
     }
@@ -78,10 +118,10 @@ pub fn promoted(output: Output, cuts: &[Cut]) {
     }
 }
 
-pub fn failed_over(output: Output, cuts: &[Cut]) {
+pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
     let text = "These partitions take records here. The source may have more records \
              than it was last known to have.";
-    output.print(text, &json!({"partitions": cuts}));
+    output.print(text, &json!({"partitions": cuts, "groups": groups}));
     let rows = cuts.iter().map(|cut| {
         let until =
             cut.complete_until_ms.map_or_else(|| "-".to_owned(), |ms| Timestamp(ms).to_utc());
@@ -105,9 +145,21 @@ pub fn failed_over(output: Output, cuts: &[Cut]) {
              may lack records of any age.",
         );
     }
+    let rows = groups.iter().map(|one| {
+        vec![one.group.escape_debug().to_string(), cell(one.age_ms.map(|ms| ms / 1_000))]
+    });
+    table(output, &["GROUP", "OFFSETS-AGE-SECONDS"], rows.collect());
+    let behind = Vec::from_iter(groups.iter().filter(|one| one.is_behind).map(|one| &one.group));
+    if !behind.is_empty() {
+        eprintln!(
+            "WARN: the offsets of these groups had stopped following the source, so they read again \
+             all that they have read there since: {}",
+            listed(behind)
+        );
+    }
 }
 
-pub fn adopted(output: Output, topics: &[String]) {
+pub fn demoted(output: Output, topics: &[String]) {
     output.json(&json!({"topics": topics}));
     topics
         .iter()
@@ -119,12 +171,24 @@ pub fn reopened(output: Output, topics: &[String]) {
     topics.iter().for_each(|name| output.line(format!("Topic {name} takes records here again.")));
 }
 
-pub fn returned(output: Output, partitions: &[Returned], groups: &[String]) {
+pub fn returned(output: Output, found: &Return) {
+    let Return { partitions, groups, only_here, only_at_source } = found;
     let text = format!(
-        "The source has the records that were written here, and the positions of {} group(s).",
+        "The source has the records that were written to these {} partition(s), and the offsets of {} \
+         group(s).",
+        partitions.len(),
         groups.len()
     );
-    output.print(text, &json!({"partitions": partitions, "groups": groups}));
+    output.print(text, &json!(found));
+    for topic in only_here {
+        eprintln!(
+            "WARN: only this cluster has topic {topic}, so its records were not returned; create it at \
+             the source, and copy the records that you need with a consumer and a producer"
+        );
+    }
+    for topic in only_at_source {
+        eprintln!("WARN: only the source has topic {topic}, which stays as it is");
+    }
     let rows = partitions.iter().map(|row| {
         let offsets = row
             .changed_from
@@ -138,6 +202,29 @@ pub fn returned(output: Output, partitions: &[Returned], groups: &[String]) {
         ]
     });
     table(output, &["TOPIC", "PARTITION", "RECORDS", "DELETED-HERE", "OFFSETS"], rows.collect());
+}
+
+fn group_table<'a>(output: Output, groups: impl IntoIterator<Item = &'a GroupRow>) {
+    let rows = groups.into_iter().map(|row| {
+        vec![
+            row.group.escape_debug().to_string(),
+            row.state.clone(),
+            cell((row.state != "unknown").then_some(row.lag_records)),
+            cell(row.offsets_age_seconds),
+        ]
+    });
+    table(output, &["GROUP", "STATE", "LAG-RECORDS", "OFFSETS-AGE-SECONDS"], rows.collect());
+}
+
+fn findings(output: Output, all: &[Finding]) {
+    if !all.is_empty() {
+        output.line("");
+    }
+    all.iter().for_each(|finding| output.line(format!("{:?}: {finding}", finding.level)));
+}
+
+fn cell(figure: Option<i64>) -> String {
+    figure.map_or_else(|| NONE.to_owned(), |figure| figure.to_string())
 }
 
 /// Prints an empty line and a table, if that has rows.

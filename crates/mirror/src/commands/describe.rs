@@ -2,115 +2,157 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::GroupListing;
-use millrace_command_support::mirror_notes::State;
+use millrace_command_support::mirror_notes::{
+    Finding, GroupRow, GroupStatus, Level, Notes, Readiness, State,
+};
+use millrace_model::map_of;
 use serde::Serialize;
 
 use super::order::Order;
-use super::retention;
+use crate::core::positions::GroupNote;
 use crate::error::Result;
-use crate::groups::{Groups, has_members};
-use crate::limits::{CONCURRENCY, LONG_TRANSACTION_MS};
+use crate::inspection::{Goal, Inspection};
 use crate::manager;
-use crate::mirror::{Mirror, Survey, Topic, all, available};
-use crate::side::{Bound, Offsets, for_each};
+use crate::mirror::{Mirror, Topic, available};
+use crate::side::{Bound, Offsets};
+use crate::wording::percent;
 
 /// How a mirror is doing.
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 pub struct Description {
     pub mirror: String,
     pub processes: usize,
     pub topics: Vec<TopicRow>,
-    pub groups: Vec<GroupRow>,
-    /// Sentences on what needs attention.
+    #[serde(flatten)]
+    pub readiness: Readiness,
+    /// The findings as sentences.
     pub problems: Vec<String>,
 }
 
 #[derive(Default, Serialize)]
 pub struct TopicRow {
     pub topic: String,
+    /// One of the six states that the manual lists.
+    pub status: &'static str,
+    /// The state by the ten names of version 0.4.0, for the scripts that read it.
     pub state: &'static str,
     pub partitions: i32,
     pub lag_records: i64,
     pub lag_seconds: i64,
     pub copied_percent: i64,
+    /// The time since the source received a record, if a process has seen one arrive.
+    pub last_record_seconds: Option<i64>,
     pub skipped_offsets: i64,
     pub stranded_records: i64,
     pub is_stale: bool,
-}
-
-#[derive(Serialize)]
-pub struct GroupRow {
-    pub group: String,
-    pub state: &'static str,
-    /// The offsets by which the positions here are before the source's.
-    pub lag_records: i64,
 }
 
 /// What the clusters say now. What is missing here comes from the notes.
 #[derive(Default)]
 struct Live {
     ends: Offsets,
-    source_starts: Offsets,
-    source_ends: Offsets,
+    /// The source's log start and high watermark, by the partition's name here.
+    source: BTreeMap<(String, i32), (i64, i64)>,
     stranded: BTreeMap<String, i64>,
 }
 
 /// Describes the chosen topics, and the groups that read them.
 pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
-    let survey = order.survey(mirror).await?;
-    let mut found = Description { mirror: mirror.settings.name.clone(), ..Description::default() };
+    let scope = |name: &str| order.has(name);
     let mut live = Live::default();
-    if let Err(error) = Box::pin(ask_source(mirror, order, &survey, &mut live, &mut found)).await {
-        found.problems.push(error.advise("the figures are the last known ones").to_string());
-    }
-    (live.ends, _) = mirror
-        .here
-        .offsets(&available(mirror.places_here(&survey.topics)), Bound::HighWatermark)
-        .await;
-    for topic in &survey.topics {
-        let row = topic_row(mirror, topic, &live, &mut found.problems).await;
-        found.topics.push(row);
-    }
-    found.processes = mirror.journal.known().await.processes(mirror.journal.read_at());
-    let mut noted = mirror.journal.known().await.problems(mirror.journal.read_at());
-    noted.retain(|problem| !found.problems.contains(problem));
-    found.problems.extend(noted);
-    if survey.topics.iter().any(Topic::is_copied) {
-        found.problems.extend(manager::access::ended(mirror).await);
-    }
-    for row in found
-        .groups
-        .iter()
-        .filter(|row| row.state == "runs-in-both" || (row.state == "moved" && row.lag_records > 0))
-    {
-        found.problems.push(format!(
-            "group {:?} has run here and no longer follows, but goes on at the \
-             source; stop it there, or delete it here",
-            row.group
-        ));
-    }
-    Ok(found)
-}
-
-/// How much of `total` is copied if `lag` is not.
-pub fn percent(lag: i64, total: i64) -> i64 {
-    if lag <= 0 { 100 } else { (total - lag).max(0).saturating_mul(100) / total.max(1) }
-}
-
-async fn topic_row(
-    mirror: &Mirror,
-    topic: &Topic,
-    live: &Live,
-    problems: &mut Vec<String>,
-) -> TopicRow {
+    let looked = Inspection::new(mirror, &scope, Goal::Following, false).look().await;
+    let (topics, mut readiness) = match looked {
+        Ok(found) => {
+            let bounds = found.partitions.iter();
+            live.source =
+                map_of(bounds.map(|one| (one.here.key(), (one.source_start, one.source_end))));
+            live.stranded = manager::stranded(mirror, &found.survey.topics, &found.offer).await;
+            (found.survey.topics, found.readiness)
+        }
+        Err(error) => {
+            let topics = order.survey(mirror).await?.topics;
+            let error = error.advise("the figures are the last known ones");
+            let readiness = from_notes(mirror, order, &topics, error.to_string()).await;
+            (topics, readiness)
+        }
+    };
+    let places = available(mirror.places_here(&topics));
+    (live.ends, _) = mirror.here.offsets(&places, Bound::HighWatermark).await;
     let notes = mirror.journal.known().await;
-    let status = notes.status(topic.id, mirror.journal.read_at());
+    let rows = Vec::from_iter(topics.iter().map(|topic| topic_row(mirror, &notes, topic, &live)));
+    for (topic, row) in topics.iter().zip(&rows) {
+        let skipped = row.skipped_offsets;
+        let problems = [
+            (skipped > 0)
+                .then(|| format!("the source deleted {skipped} offsets before they were copied")),
+            (row.stranded_records > 0).then(|| topic.stranding(row.stranded_records)),
+            (topic.note.is_returned && !topic.note.is_back)
+                .then(|| "`return` has not finished; repeat it".to_owned()),
+        ];
+        readiness.findings.extend(problems.into_iter().flatten().map(|what| warning(topic, &what)));
+    }
+    Ok(Description {
+        mirror: mirror.settings.name.clone(),
+        processes: notes.processes(mirror.journal.read_at()),
+        topics: rows,
+        problems: readiness.findings.iter().map(Finding::to_string).collect(),
+        readiness,
+    })
+}
+
+/// The groups that have offsets in the chosen topics, as the notes know them.
+pub async fn noted_groups(mirror: &Mirror, order: &Order) -> Vec<GroupStatus> {
+    let notes = mirror.journal.known().await;
+    let mut groups = notes.groups(mirror.host().clock.wall());
+    groups.retain(|one| {
+        let note = notes.get::<GroupNote>(&GroupNote::key(&one.group)).unwrap_or_default();
+        note.has_topic_among(|name| order.has(name)) || !note.has_topic_among(|_| true)
+    });
+    groups
+}
+
+/// What is known without the source.
+async fn from_notes(mirror: &Mirror, order: &Order, topics: &[Topic], error: String) -> Readiness {
+    let groups = noted_groups(mirror, order).await.into_iter().map(|one| GroupRow {
+        group: one.group,
+        state: if one.has_moved { "moved" } else { "unknown" }.to_owned(),
+        lag_records: 0,
+        offsets_age_seconds: one.age_ms.map(|ms| ms / 1_000),
+    });
+    let mut findings =
+        vec![Finding { level: Level::Obstacle, problem: error, remedy: String::new() }];
+    let notes = mirror.journal.known().await;
+    for topic in topics.iter().filter(|topic| topic.is_mirror) {
+        let status = notes.status(topic.id, mirror.journal.read_at());
+        if status.is_stale {
+            findings
+                .push(warning(topic, "it is stale, and may keep keys that the source has deleted"));
+        }
+        if status.state == State::Stopped {
+            findings.push(warning(topic, &status.problem));
+        }
+    }
+    let inspected_ms = mirror.journal.read_at().get();
+    Readiness { inspected_ms, findings, groups: groups.collect(), ..Readiness::default() }
+}
+
+fn warning(topic: &Topic, what: &str) -> Finding {
+    Finding {
+        level: Level::Warning,
+        problem: format!("{}: {what}", topic.name),
+        remedy: String::new(),
+    }
+}
+
+fn topic_row(mirror: &Mirror, notes: &Notes, topic: &Topic, live: &Live) -> TopicRow {
+    let now = mirror.journal.read_at();
+    let status = notes.status(topic.id, now);
     let name = &topic.name;
     let stranded =
         topic.taken_since_return(&live.ends).or_else(|| live.stranded.get(name).copied());
     let mut row = TopicRow {
         topic: name.clone(),
+        status: notes.shown_state(name, topic.id, topic.is_mirror, now).name,
         state: match (topic.is_mirror, topic.note.has_gap()) {
             (true, false) => status.state.name(),
             (true, true) => "failing-over",
@@ -126,124 +168,24 @@ async fn topic_row(
         is_stale: status.is_stale,
         ..TopicRow::default()
     };
-    let mut tell =
-        |applies: bool, what: &str| problems.extend(applies.then(|| format!("{name}: {what}")));
-    tell(row.is_stale, "it is stale, and may keep keys that the source has deleted");
-    tell(
-        status.skipped > 0,
-        &format!("the source deleted {} offsets before they were copied", status.skipped),
-    );
-    tell(row.stranded_records > 0, &topic.stranding(row.stranded_records));
     if !topic.is_mirror {
         return row;
     }
-    tell(!status.problem.is_empty(), &status.problem);
+    row.last_record_seconds = status.last_record_ms.map(|ms| (now.get() - ms).max(0) / 1_000);
     let mut total = 0;
-    let mut is_known = status.state != State::Stopped;
+    let mut is_known = true;
     for index in 0..topic.partitions {
         let mut note = notes.partition(topic.id, index).unwrap_or_default();
-        let there = (topic.source_name.clone(), index);
-        is_known &= live.source_ends.contains_key(&there);
-        note.end = *live.ends.get(&(name.clone(), index)).unwrap_or(&note.end);
-        note.source_start = *live.source_starts.get(&there).unwrap_or(&note.source_start);
-        note.source_end = *live.source_ends.get(&there).unwrap_or(&note.source_end);
+        let key = (name.clone(), index);
+        note.end = *live.ends.get(&key).unwrap_or(&note.end);
+        match live.source.get(&key) {
+            Some(bounds) => (note.source_start, note.source_end) = *bounds,
+            None => is_known = false,
+        }
         row.lag_records += note.lag_records();
         total += note.source_end - note.source_start;
     }
     row.copied_percent = percent(row.lag_records, total);
     row.lag_seconds = if is_known && row.lag_records == 0 { 0 } else { status.lag_ms / 1_000 };
     row
-}
-
-async fn ask_source(
-    mirror: &Mirror,
-    order: &Order,
-    survey: &Survey,
-    live: &mut Live,
-    found: &mut Description,
-) -> Result<()> {
-    let source = &mirror.source;
-    let offer = mirror.offer().await?;
-    manager::check_source(survey, &offer)?;
-    for name in mirror.missing(survey, &offer).await {
-        let name = mirror.settings.name_here(&name);
-        found
-            .problems
-            .extend(order.has(&name).then(|| format!("{name}: it is not created here yet")));
-    }
-    let mut left_out = mirror.left_out(survey, &offer).await;
-    left_out.retain(|name, _| order.has(name));
-    found.problems.extend(left_out.into_values());
-    let mut mirrors = Vec::from_iter(survey.topics.iter().filter(|topic| topic.is_mirror).cloned());
-    mirrors.retain(|topic| {
-        let why = offer.replacement_of(topic);
-        found.problems.extend(why.iter().map(|why| format!("{}: {why}", topic.name)));
-        why.is_none()
-    });
-    let mut places = available(mirror.places_there(&mirrors));
-    (live.source_starts, _) = source.offsets(&places, Bound::Start).await;
-    (live.source_ends, _) = source.offsets(&places, Bound::HighWatermark).await;
-    let (stable, _) = source.offsets(&places, Bound::LastStable).await;
-    places.retain(|place| {
-        stable
-            .get(&place.key())
-            .is_some_and(|stable| Some(stable) < live.source_ends.get(&place.key()))
-    });
-    for place in places.iter().take(CONCURRENCY) {
-        let held = format!(
-            "{place}: an open transaction at the source holds it at offset {}",
-            stable[&place.key()]
-        );
-        // Kafka before 2.8 does not describe producers.
-        let open = Box::pin(source.client.open_transactions(&place.topic, place.index))
-            .await
-            .unwrap_or_default();
-        let now = mirror.host().clock.wall().get();
-        found.problems.push(
-            match open.first().filter(|open| now - open.last_write.get() > LONG_TRANSACTION_MS) {
-                Some(open) => format!(
-                    "{held}; its producer {} last wrote at {}, so it may hang",
-                    open.producer_id,
-                    open.last_write.to_utc()
-                ),
-                None => held,
-            },
-        );
-    }
-    // Partitions without a leader have their own lines.
-    let lacking = retention::only_at_source(mirror, &mirrors).await.unwrap_or_default();
-    found.problems.extend(lacking.into_iter().filter(|one| one.is_lasting).map(|one| one.sentence));
-    live.stranded = manager::stranded(mirror, &survey.topics, &offer).await?;
-    let groups = Groups::list(mirror, &survey.topics).await?;
-    let listed = Vec::from_iter(groups.there.values());
-    let rows = for_each(&listed, |group| group_row(mirror, &groups, group)).await;
-    found.groups = all(rows)?.into_iter().flatten().collect();
-    Ok(())
-}
-
-async fn group_row(
-    mirror: &Mirror,
-    groups: &Groups<'_>,
-    group: &GroupListing,
-) -> Result<Option<GroupRow>> {
-    let found = groups.confirmed_standing(group, false).await?;
-    if found.there.is_empty() {
-        return Ok(None);
-    }
-    let state = match has_members(&mirror.source, group).await? {
-        true if found.is_moved => "runs-in-both",
-        false if found.is_moved => "moved",
-        true => "runs-at-source",
-        false if found.there.iter().all(|(key, at)| found.here.get(key) == Some(at)) => "ready",
-        false => "copying",
-    };
-    let lags = found
-        .there
-        .iter()
-        .map(|(key, at)| (at.offset - found.here.get(key).map_or(0, |own| own.offset)).max(0));
-    Ok(Some(GroupRow {
-        group: group.id.clone(),
-        state,
-        lag_records: lags.fold(0, i64::saturating_add),
-    }))
 }

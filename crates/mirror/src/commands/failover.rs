@@ -25,8 +25,8 @@ pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Resul
         let cuts = order.patience(mirror).insist(|| attempt(mirror, order)).await?;
         let left_out = mirror.journal.known().await.get::<BTreeMap<String, String>>(LEFT_OUT);
         for name in left_out.unwrap_or_default().keys().filter(|name| order.has(name)) {
-            (order.tell)(&format!(
-                "WARN: topic {name} was no part of the mirror, and lacks the source's records"
+            order.warn(format_args!(
+                "topic {name} was no part of the mirror, and lacks the source's records"
             ));
         }
         Ok(cuts)
@@ -97,8 +97,7 @@ async fn leave_gaps(mirror: &Mirror, chosen: Vec<Topic>) -> Result<Vec<Topic>> {
 
 /// Gives a topic whose logs end at `ends` its cuts and gaps. Those that are in the logs already stay.
 fn note_gaps(topic: &mut Topic, ends: &[i64], notes: &Notes) {
-    let noted = notes.get::<TopicNote>(&TopicNote::key(&topic.name));
-    match noted.filter(|noted| noted.id == topic.note.id && noted.has_gap()) {
+    match notes.topic(&topic.name, topic.id).filter(TopicNote::has_gap) {
         Some(noted) => topic.note = noted,
         None => topic.note.gap_ends.clear(),
     }

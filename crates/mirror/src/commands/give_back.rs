@@ -11,7 +11,7 @@ use millrace_client::{
     Compression, GroupListing, Producer, ProducerOptions, ProducerRecord, TopicPartition,
 };
 use millrace_command_support::mirror_notes::{Notes, State};
-use millrace_model::set_of;
+use millrace_model::{Timestamp, set_of};
 use millrace_protocol::batch::RecordSet;
 use millrace_protocol::compression::output_limit;
 use serde::Serialize;
@@ -20,12 +20,25 @@ use super::check::check_write;
 use super::order::Order;
 use crate::core::convert::{checked, in_current_format};
 use crate::core::positions::Positions;
-use crate::error::{Error, Result};
+use crate::core::topic_settings;
+use crate::error::{Error, Obstacles, Result};
 use crate::groups::{self, Groups, Standing, has_members};
 use crate::journal::{Changes, RIGHTS_ENDED, TOPICS, TopicNote};
 use crate::limits::{FOLLOWING_BYTES, RETURNED_AT_ONCE};
-use crate::mirror::{Mirror, Topic, all, partitions_of};
+use crate::mirror::{Mirror, Offer, Topic, all};
 use crate::side::{Bound, CONSUMER, LedPartition, Side, value_of};
+
+/// What a `return` has done.
+#[derive(Serialize)]
+pub struct Return {
+    pub partitions: Vec<Returned>,
+    /// The groups whose offsets were translated.
+    pub groups: Vec<String>,
+    /// The chosen topics that the source lacks. Their records stay here.
+    pub only_here: Vec<String>,
+    /// The chosen topics that this cluster lacks. They stay as they are.
+    pub only_at_source: Vec<String>,
+}
 
 /// What became of one partition.
 #[derive(Serialize)]
@@ -66,40 +79,28 @@ struct Reader<'a> {
     records: VecDeque<(i64, ProducerRecord)>,
 }
 
-/// Returns the chosen topics. Its result also has the groups whose positions were translated.
-/// Compacted topics that may have dropped a tombstone need `is_forced`.
-pub async fn give_back(
-    mirror: &Mirror,
-    order: &Order,
-    is_forced: bool,
-) -> Result<(Vec<Returned>, Vec<String>)> {
-    order.patience(mirror).insist(|| attempt(mirror, order, is_forced)).await
+/// Returns the chosen topics. Compacted topics that may have dropped a tombstone need `--force`.
+pub async fn give_back(mirror: &Mirror, order: &Order) -> Result<Return> {
+    order.patience(mirror).insist(|| attempt(mirror, order)).await
 }
 
-async fn attempt(
-    mirror: &Mirror,
-    order: &Order,
-    is_forced: bool,
-) -> Result<(Vec<Returned>, Vec<String>)> {
-    let mut topics = choose(mirror, order).await?;
+async fn attempt(mirror: &Mirror, order: &Order) -> Result<Return> {
+    let offer = mirror.offer().await?;
+    let survey = order.survey(mirror).await?;
+    let (only_here, only_at_source) = mirror.one_sided(&survey, &offer, &|name| order.has(name));
+    order.check(mirror, &survey.topics)?;
+    let mut obstacles = Obstacles::default();
+    let mut topics = choose(mirror, survey.topics, &offer, &mut obstacles).await;
     let moved = moved_groups(mirror, &topics).await?;
     // A topic that is still a mirror has no own records, and its positions go back as they are.
-    super::order::check_not_stopped(mirror, &topics).await?;
     topics.retain(|topic| !topic.is_mirror);
     let mut journeys = BTreeMap::new();
-    for (topic, index) in partitions_of(&topics) {
-        let key = (topic.name.clone(), index);
-        let positions =
-            set_of(moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)));
-        let journey = Box::pin(Journey::resume(mirror, topic, index, positions)).await?;
-        if !is_forced && !journey.rest.is_empty() {
-            check_tombstones(mirror, topic)?;
-        }
-        journeys.insert(key, journey);
-    }
     for topic in &topics {
-        check_write(&mirror.source, &topic.source_name).await?;
+        let planned = Box::pin(plan(mirror, order, topic, &moved)).await;
+        journeys.extend(obstacles.take(planned)?.into_iter().flatten());
+        obstacles.take(check_write(&mirror.source, &topic.source_name).await)?;
     }
+    obstacles.check()?;
     note_progress(mirror, &topics, false).await?;
     let producer = producer_for(&mirror.source, &topics).await?;
     for journey in journeys.values_mut() {
@@ -132,7 +133,37 @@ async fn attempt(
         topic.note.returned_ends = ends.collect();
     }
     note_progress(mirror, &topics, true).await?;
-    Ok((journeys.into_values().map(|journey| journey.outcome).collect(), ids))
+    let partitions = journeys.into_values().map(|journey| journey.outcome).collect();
+    Ok(Return { partitions, groups: ids, only_here, only_at_source })
+}
+
+/// Finds out what the source lacks of a topic, and checks that it will take that. It writes nothing.
+async fn plan(
+    mirror: &Mirror,
+    order: &Order,
+    topic: &Topic,
+    moved: &[(GroupListing, Standing)],
+) -> Result<Vec<(TopicPartition, Journey)>> {
+    let mut journeys = Vec::new();
+    for index in 0..topic.partitions {
+        let key = (topic.name.clone(), index);
+        let positions =
+            set_of(moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)));
+        let journey = Box::pin(Journey::resume(mirror, topic, index, positions)).await?;
+        if !order.is_forced && !journey.rest.is_empty() {
+            check_tombstones(mirror, topic)?;
+        }
+        journeys.push((key, journey));
+    }
+    let names = std::slice::from_ref(&topic.source_name);
+    let settings = mirror.source.settings(names, &[], None).await?;
+    if let Some((key, limit_ms)) = settings.values().find_map(|all| topic_settings::age_limit(all))
+    {
+        for (_, journey) in &journeys {
+            Box::pin(journey.check_ages(mirror, key, limit_ms)).await?;
+        }
+    }
+    Ok(journeys)
 }
 
 /// Refuses a topic whose cleaner may have dropped the tombstone of a key that the source still has.
@@ -180,21 +211,33 @@ async fn note_progress(mirror: &Mirror, topics: &[Topic], is_back: bool) -> Resu
     mirror.journal.update(&mut decide).await
 }
 
-async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
-    let offer = mirror.offer().await?;
-    let topics = order.survey(mirror).await?.topics;
-    order.check(mirror, &topics)?;
-    for topic in &topics {
+/// The topics that can return. The others become obstacles.
+async fn choose(
+    mirror: &Mirror,
+    mut topics: Vec<Topic>,
+    offer: &Offer,
+    obstacles: &mut Obstacles,
+) -> Vec<Topic> {
+    let notes = mirror.journal.known().await;
+    topics.retain(|topic| {
+        let is_stopped = notes.status(topic.id, mirror.journal.read_at()).state == State::Stopped;
         let problem = match offer.origin_of(topic) {
-            None => "is gone at the source, or was replaced; leave it out",
+            None => "is gone at the source, or was replaced; leave it out with --exclude",
             Some(origin) if origin.partitions.len() < topic.partitions as usize => {
                 "has more partitions here than at the source; add them there"
             }
-            _ => continue,
+            _ if topic.is_mirror && topic.note.has_gap() => {
+                "is in the middle of a failover; finish it with `millrace mirror failover`"
+            }
+            _ if topic.is_mirror && is_stopped => {
+                "has another history at the source; leave it out with --exclude"
+            }
+            _ => return true,
         };
-        return Err(Error::refusal(format!("topic {} {problem}", topic.name)));
-    }
-    Ok(topics)
+        obstacles.add(format!("topic {} {problem}", topic.name));
+        false
+    });
+    topics
 }
 
 /// The groups that have run here, with their positions.
@@ -203,7 +246,7 @@ async fn moved_groups(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<(GroupLis
     let mut moved = Vec::new();
     for (id, group) in &groups.here {
         let found = groups.confirmed_standing(group, false).await?;
-        if !found.is_moved || found.here.is_empty() {
+        if !found.is_moved() || found.here.is_empty() {
             continue;
         }
         for (side, listed) in [(&mirror.here, Some(group)), (&mirror.source, groups.there.get(id))]
@@ -250,12 +293,12 @@ impl Journey {
         if source_end < cut || note.state == State::Stopped {
             return Err(Error::refusal(format!(
                 "{there} at the source lacks records before the cut at offset {cut}; \
-                 leave the topic out"
+                 leave the topic out with --exclude"
             )));
         }
         let stranded = Error::refusal(format!(
             "{there} has other records at the source from offset {cut} on; return \
-             does not mix two histories, so leave the topic out"
+             does not mix two histories, so leave the topic out with --exclude"
         ));
         let mut theirs = Reader::new(&mirror.source, &there, cut..source_end);
         let mut ours = Reader::new(&mirror.here, &here, start..end);
@@ -291,6 +334,25 @@ impl Journey {
         }
         journey.next = source_end;
         Ok(journey)
+    }
+
+    /// Refuses records that the source would reject as too old. `key` is the setting with that limit.
+    async fn check_ages(&self, mirror: &Mirror, key: &str, limit_ms: i64) -> Result<()> {
+        let mut ours = Reader::new(&mirror.here, &self.here, self.rest.clone());
+        let mut oldest_ms = i64::MAX;
+        while let Some((_, record)) = ours.next().await? {
+            let time_ms = record.timestamp.map(Timestamp::get).filter(|time_ms| *time_ms >= 0);
+            oldest_ms = oldest_ms.min(time_ms.unwrap_or(i64::MAX));
+        }
+        let age_ms = mirror.host().clock.wall().get().saturating_sub(oldest_ms);
+        if age_ms > limit_ms {
+            return Err(Error::refusal(format!(
+                "{} has a record that is {age_ms} ms old, and the source's {key} is {limit_ms}; raise \
+                 that setting there for the time of the return",
+                self.here
+            )));
+        }
+        Ok(())
     }
 
     /// Notes that the record at `offset` here is at `at` there.

@@ -1,10 +1,11 @@
 //! What the commands share: the chosen topics, their patience, and the switch of a topic's role.
 
+use std::fmt;
 use std::time::Duration;
 
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_command_support::mirror_notes::State;
+use millrace_command_support::mirror_notes::Level;
 use millrace_command_support::topic_filter::TopicFilter;
 use millrace_host::{Backoff, Clock};
 use millrace_model::MirrorOf;
@@ -12,14 +13,17 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
+use crate::inspection::{Inspected, Inspection};
 use crate::limits::{POLLING, TELL_EVERY};
-use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
-use crate::verify::verify;
+use crate::mirror::{Mirror, Survey, Topic, partitions_of};
 
 /// Which topics a command works on, and how long it tries.
 pub struct Order {
     topics: Vec<(String, TopicFilter)>,
+    excluded: Vec<(String, TopicFilter)>,
     limit: Option<Duration>,
+    /// Whether the operator accepts the losses that `--force` stands for.
+    pub(crate) is_forced: bool,
     pub(super) tell: fn(&str),
 }
 
@@ -56,17 +60,48 @@ impl Order {
     /// # Errors
     /// If an expression is malformed.
     pub fn new(topics: &[String], limit: Option<Duration>, tell: fn(&str)) -> Result<Order> {
-        let filters = topics.iter().map(|text| match TopicFilter::new(text) {
-            Ok(filter) => Ok((text.clone(), filter)),
-            Err(_) => Err(Error::refusal(format!(
-                "--topic '{text}' is no regular expression; '.*' stands for all topics"
+        let topics = filters("--topic", topics)?;
+        Ok(Order { topics, excluded: Vec::new(), limit, is_forced: false, tell })
+    }
+
+    /// Leaves out the topics that match one of these expressions.
+    pub(crate) fn exclude(&mut self, topics: &[String]) -> Result<()> {
+        self.excluded = filters("--exclude", topics)?;
+        Ok(())
+    }
+
+    /// Refuses an `--exclude` that matches no topic, since the command would then change the topic that was meant.
+    /// Topics that only the source has count if `asks_source`.
+    pub(crate) async fn check_exclusions(&self, mirror: &Mirror, asks_source: bool) -> Result<()> {
+        let Mirror { source, here, settings, .. } = mirror;
+        if self.excluded.is_empty() {
+            return Ok(());
+        }
+        let mut names = here.ask("list the topics", here.client.list_topics()).await?;
+        if asks_source {
+            let theirs = source.ask("list the topics", source.client.list_topics()).await?;
+            names.extend(theirs.into_iter().map(|(name, mark)| (settings.name_here(&name), mark)));
+        }
+        let mut unmatched = self.excluded.iter();
+        match unmatched.find(|(_, filter)| !names.iter().any(|(name, _)| filter.matches(name))) {
+            Some((text, _)) => Err(Error::refusal(format!(
+                "--exclude '{text}' matches no topic; correct or remove it"
             ))),
-        });
-        Ok(Order { topics: filters.collect::<Result<_>>()?, limit, tell })
+            None => Ok(()),
+        }
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.topics.is_empty() || self.topics.iter().any(|(_, filter)| filter.matches(name))
+        let matches = |all: &[(String, TopicFilter)]| all.iter().any(|(_, one)| one.matches(name));
+        (self.topics.is_empty() || matches(&self.topics)) && !matches(&self.excluded)
+    }
+
+    pub(super) fn warn(&self, sentence: impl fmt::Display) {
+        (self.tell)(&format!("WARN: {sentence}"));
+    }
+
+    pub(super) fn tell_warnings(&self, found: &Inspected) {
+        found.findings(Level::Warning).for_each(|finding| self.warn(finding));
     }
 
     pub(super) fn patience(&self, mirror: &Mirror) -> Patience<'_> {
@@ -98,15 +133,11 @@ impl Order {
         }
     }
 
-    /// The chosen topics, once all exist here with all their partitions.
-    pub(super) async fn complete_topics(
-        &self,
-        mirror: &Mirror,
-        offer: &Offer,
-    ) -> Result<Vec<Topic>> {
-        let topics = complete_among(mirror, offer, &|name| self.has(name)).await?;
-        self.check(mirror, &topics)?;
-        Ok(topics)
+    /// Like [`Order::check`], for the topics that are promoted or can be.
+    pub(super) fn check_chosen(&self, mirror: &Mirror, found: &Inspected) -> Result<()> {
+        let promoted = found.survey.topics.iter().filter(|topic| !topic.is_mirror);
+        let checked = self.check(mirror, &Vec::from_iter(promoted.chain(&found.mirrors).cloned()));
+        checked.inspect_err(|_| self.tell_warnings(found))
     }
 }
 
@@ -131,6 +162,21 @@ impl Patience<'_> {
         Ok(())
     }
 
+    /// Looks until the inspection's goal is reached. After a slow look it pauses as long, to spare the source.
+    pub async fn until_ready(&mut self, inspection: &mut Inspection<'_>) -> Result<Inspected> {
+        loop {
+            let began = self.clock.now();
+            let looked = Box::pin(inspection.look()).await;
+            match looked.and_then(|found| found.verdict().map(|()| found)) {
+                Ok(found) => return Ok(found),
+                Err(error) => self.after(error).await?,
+            }
+            if self.order.limit.is_none() && began > self.began + TELL_EVERY {
+                tokio::time::sleep((self.clock.now() - began).min(TELL_EVERY)).await;
+            }
+        }
+    }
+
     /// Repeats an attempt until it succeeds.
     pub async fn insist<T, F: Future<Output = Result<T>>>(
         &mut self,
@@ -145,98 +191,14 @@ impl Patience<'_> {
     }
 }
 
-/// The wanted topics, once all exist here with all their partitions. Refuses one that never will.
-pub async fn complete_among(
-    mirror: &Mirror,
-    offer: &Offer,
-    is_wanted: &(dyn Fn(&str) -> bool + Sync),
-) -> Result<Vec<Topic>> {
-    let survey = mirror.survey_of(is_wanted).await?;
-    crate::manager::check_source(&survey, offer)?;
-    if let Some((_, why)) =
-        mirror.left_out(&survey, offer).await.into_iter().find(|(name, _)| is_wanted(name))
-    {
-        return Err(Error::refusal(why));
-    }
-    let mut missing = mirror.missing(&survey, offer).await;
-    missing.retain(|name| is_wanted(&mirror.settings.name_here(name)));
-    for topic in survey.topics.iter().filter(|topic| topic.is_mirror) {
-        let name = &topic.name;
-        if let Some(why) = offer.replacement_of(topic) {
-            return Err(diverged(name, &why));
-        }
-        let is_chosen = mirror.settings.has_topic(&topic.source_name);
-        if is_chosen
-            && offer
-                .topics
-                .get(&topic.source_name)
-                .is_none_or(|origin| origin.partitions.len() < topic.partitions as usize)
-        {
-            return Err(Error::refusal(format!(
-                "the source lacks topic {name} or some of its partitions; add the \
-                 partitions there, delete the topic here, or keep it with `millrace \
-                 mirror failover`"
-            )));
-        }
-        let count = offer.origin_of(topic).map_or(0, |origin| origin.partitions.len() as i32);
-        missing.extend((count > topic.partitions).then(|| topic.source_name.clone()));
-    }
-    if let Some(name) = missing.first() {
-        return Err(behind(
-            mirror,
-            format!("topic {name} is not created here yet, or lacks partitions"),
-        )
-        .await);
-    }
-    Ok(survey.topics)
-}
-
-/// A reason to wait that only a process of the mirror ends.
-pub async fn behind(mirror: &Mirror, what: String) -> Error {
-    let error = Error::not_yet(what);
-    let notes = mirror.journal.known().await;
-    if notes.processes(mirror.journal.read_at()) == 0 {
-        return error.advise("no process of the mirror runs, so start `millrace mirror run`");
-    }
-    match notes.problems(mirror.journal.read_at()).first() {
-        Some(problem) => error.advise(&format!("the mirror says: {problem}")),
-        None => error,
-    }
-}
-
-/// Refuses a mirror that will never catch up.
-pub async fn check_not_stopped(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
-    let notes = mirror.journal.known().await;
-    for topic in topics.iter().filter(|topic| topic.is_mirror) {
-        let name = &topic.name;
-        let status = notes.status(topic.id, mirror.journal.read_at());
-        if topic.note.has_gap() {
-            return Err(Error::refusal(format!(
-                "a failover of {name} has begun; finish it with `millrace mirror failover`"
-            )));
-        }
-        if status.state == State::Stopped {
-            return Err(diverged(name, &status.problem));
-        }
-    }
-    Ok(())
-}
-
-/// Refuses a partition whose source has another history, also before a process has noticed.
-pub async fn check_history(mirror: &Mirror, topic: &Topic, index: i32) -> Result<()> {
-    let note = mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
-    match verify(mirror, topic, index, note.source_epoch).await?.divergence {
-        Some(why) => Err(diverged(&topic.name, &format!("partition {index}: {why}"))),
-        None => Ok(()),
-    }
-}
-
-/// The refusal for a topic whose source has another history.
-pub fn diverged(topic: &str, why: &str) -> Error {
-    Error::refusal(format!(
-        "{topic} cannot follow its source ({why}); fail over to keep this copy, \
-         or delete the topic here to have it copied anew"
-    ))
+fn filters(option: &str, expressions: &[String]) -> Result<Vec<(String, TopicFilter)>> {
+    let filters = expressions.iter().map(|text| match TopicFilter::new(text) {
+        Ok(filter) => Ok((text.clone(), filter)),
+        Err(_) => Err(Error::refusal(format!(
+            "{option} '{text}' is no regular expression; '.*' stands for all topics"
+        ))),
+    });
+    filters.collect()
 }
 
 /// Gives topics the setting of a mirror, or removes it. Succeeds once all brokers know.

@@ -61,6 +61,9 @@ impl Cursor {
     /// Takes the source's answer, and moves behind its batches.
     pub fn advance(&mut self, data: PartitionData, now: Timestamp) -> Result<Option<Delivery>> {
         let mut note = self.job.note();
+        if data.high_watermark > note.source_end {
+            note.source_grew_ms = now.get();
+        }
         note.source_end = data.high_watermark;
         note.source_start = note.source_start.max(data.log_start_offset.min(note.end));
         self.last_stable = data.last_stable_offset;
@@ -92,7 +95,7 @@ impl Cursor {
             tracing::warn!(
                 topic = self.here.topic,
                 partition = self.here.index,
-                "{why}; delete the topic here to have it copied anew"
+                "{why}; `millrace mirror describe` says what to do"
             );
             return Err(Error::not_yet(why));
         }

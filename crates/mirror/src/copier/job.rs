@@ -107,6 +107,7 @@ impl Job {
         if note.first_noted_ms == 0 {
             note.first_noted_ms = now.get();
         }
+        note.source_grew_ms = note.source_grew_ms.max(noted.source_grew_ms);
         note.is_stale |= noted.is_stale;
         note.skipped = note.skipped.max(noted.skipped);
         note.expires_ms = now.after(times.idle_note * 2).get();

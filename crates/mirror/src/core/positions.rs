@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::mirror_notes::GROUPS;
 use millrace_model::Planted;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::NOTED_POSITIONS;
-
-/// The key of a [`GroupNote`] has this before the group's id.
-pub const GROUPS: &str = "group/";
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,8 +23,10 @@ pub type Positions = BTreeMap<TopicPartition, Position>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupNote {
-    /// Whether the group has run here.
+    /// Whether the group had members here or had committed here in the last round.
     pub is_moved: bool,
+    /// Whether the group has committed here. Its offsets then never follow again, until it is deleted here.
+    pub has_committed: bool,
     /// When all its positions are to be committed again.
     pub renew_ms: i64,
     /// The offsets that the mirror may have committed, by topic and partition, the newest first.
@@ -44,12 +44,24 @@ impl GroupNote {
         noted.is_some_and(|offsets| offsets.contains(&offset))
     }
 
-    /// Whether a group with these positions here has moved.
-    pub fn shows_move(&self, here: &Positions) -> bool {
+    /// Whether the mirror has stored an offset in one of the topics.
+    pub fn has_topic_among(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.offsets.keys().any(|topic| is_wanted(topic))
+    }
+
+    /// Whether a group with these positions here has committed one of them itself.
+    ///
+    /// A broker that is given one start offset of a share group chooses one for each other partition of the
+    /// topic. That is a side effect of the mirror's own write, and shows no commit.
+    pub fn shows_commit(&self, here: &Positions, is_share: bool) -> bool {
         if Planted::MovedGroupOverwritten.is_here() {
             return false;
         }
-        self.is_moved || here.iter().any(|(key, position)| !self.has(key, position.offset))
+        let is_side_effect = |key: &TopicPartition| {
+            is_share && self.offsets.get(&key.0).is_some_and(|noted| !noted.contains_key(&key.1))
+        };
+        self.has_committed
+            || here.iter().any(|(key, at)| !self.has(key, at.offset) && !is_side_effect(key))
     }
 
     /// Forgets the older offsets where the newest has arrived, so that a reset to one of them counts as a move.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::map_of;
 
-/// The settings that decide which records a topic takes and keeps. Their values are copied, also
-/// inherited ones, since the defaults of this cluster may differ.
+/// The settings that decide which records a topic takes and keeps. A mirror has the source's values,
+/// also inherited ones, since the defaults of this cluster may differ.
 const COPIED: [&str; 14] = [
     POLICY,
     "compression.type",
@@ -38,7 +38,7 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 /// The `ConfigSource` of a topic's own setting.
 const OF_TOPIC: i8 = 1;
 
-/// The settings of the mirror of a topic.
+/// The values that the mirror of a topic must have, as its own settings or as inherited ones.
 pub fn wanted(
     source: &[ConfigEntry],
     overrides: &BTreeMap<String, String>,
@@ -53,6 +53,11 @@ pub fn wanted(
         Some((key.to_owned(), value))
     });
     map_of(copied.chain(overrides.clone()))
+}
+
+/// Whether a setting is the topic's own, and not inherited from its cluster.
+pub fn is_own(settings: &[ConfigEntry], key: &str) -> bool {
+    settings.iter().any(|entry| entry.name == key && entry.config_source == OF_TOPIC)
 }
 
 /// The topic's own settings that its mirror does not get, as a list of `NAME=VALUE`.
@@ -85,6 +90,13 @@ pub fn keeps_less(
 pub fn is_unlimited(settings: &[ConfigEntry]) -> Option<bool> {
     has(text(settings, POLICY), "delete")
         .then(|| LIMITS.iter().all(|key| limit(text(settings, key)) == i64::MAX))
+}
+
+/// The setting that limits the age of the records which a topic takes, and its value.
+pub fn age_limit(settings: &[ConfigEntry]) -> Option<(&'static str, i64)> {
+    let is_checked = text(settings, "message.timestamp.type") != Some("LogAppendTime");
+    let limits = [BEFORE, DIFFERENCE].map(|key| (key, limit(text(settings, key))));
+    limits.into_iter().min_by_key(|(_, ms)| *ms).filter(|(_, ms)| is_checked && *ms < i64::MAX)
 }
 
 fn has(policy: Option<&str>, word: &str) -> bool {

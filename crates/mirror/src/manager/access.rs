@@ -17,11 +17,13 @@ use crate::side::Side;
 /// ACLs or quotas by the keys of their notes.
 type Items<T> = BTreeMap<String, T>;
 type Acl = (ResourcePattern, AclEntry);
+type Quota = (QuotaEntity, String, f64);
 
 /// All ACLs of a cluster.
 pub async fn acls(side: &Side) -> Result<Items<Acl>> {
     let mut items = Items::new();
-    for (resource, entries) in side.ask("read the ACLs", side.client.describe_acls(None)).await? {
+    let described = side.ask("read the ACLs", side.client.describe_acls(None)).await;
+    for (resource, entries) in described.map_err(|error| side.name_permission(error, "Describe"))? {
         for entry in entries {
             let codes = [
                 resource.kind.code(),
@@ -38,9 +40,12 @@ pub async fn acls(side: &Side) -> Result<Items<Acl>> {
 }
 
 /// All quotas of a cluster.
-pub async fn quotas(side: &Side) -> Result<Items<(QuotaEntity, String, f64)>> {
+pub async fn quotas(side: &Side) -> Result<Items<Quota>> {
     let mut items = Items::new();
-    for (entity, values) in side.ask("read the quotas", side.client.all_quotas()).await? {
+    let described = side.ask("read the quotas", side.client.all_quotas()).await;
+    for (entity, values) in
+        described.map_err(|error| side.name_permission(error, "DescribeConfigs"))?
+    {
         for (name, value) in values {
             items.insert(
                 format!("{QUOTAS}{}", json!([entity, name])),
@@ -49,6 +54,20 @@ pub async fn quotas(side: &Side) -> Result<Items<(QuotaEntity, String, f64)>> {
         }
     }
     Ok(items)
+}
+
+/// An ACL in words.
+pub fn acl_text(acl: &Acl) -> String {
+    let ResourcePattern { kind, name, pattern } = &acl.0;
+    let AclEntry { principal, host, operation, permission } = &acl.1;
+    let from = if host == "*" { String::new() } else { format!(" from {host}") };
+    format!("{permission:?} {operation:?} of {principal}{from} on {pattern:?} {kind:?} {name:?}")
+}
+
+/// A quota in words.
+pub fn quota_text(quota: &Quota) -> String {
+    let (entity, name, value) = quota;
+    format!("{name}={value} of {}", json!(entity))
 }
 
 /// Makes the ACLs follow. Those changes come first that take rights away, so no moment allows more.
@@ -107,7 +126,7 @@ pub async fn follow_quotas(mirror: &Mirror) -> Result<()> {
 }
 
 /// Whether ACLs and quotas follow in this round. After the last promotion they are this cluster's own, also if
-/// the source gets a new topic, until `adopt` or `return`.
+/// the source gets a new topic, until `demote` or `return`.
 pub async fn are_following(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Result<bool> {
     if !mirror.settings.copies_rights() {
         return Ok(false);
@@ -135,7 +154,7 @@ pub async fn are_following(mirror: &Mirror, survey: &Survey, offer: &Offer) -> R
 pub async fn ended(mirror: &Mirror) -> Option<String> {
     let has_ended = mirror.journal.known().await.get(RIGHTS_ENDED).unwrap_or(false);
     let sentence = "ACLs and quotas no longer follow, since all topics had been promoted; to take \
-                    the source's again, run `millrace mirror adopt` for a topic that is a mirror";
+                    the source's again, run `millrace mirror demote` for a topic that is a mirror";
     (has_ended && mirror.settings.copies_rights()).then(|| sentence.to_owned())
 }
 
@@ -147,21 +166,15 @@ pub async fn adopt(mirror: &Mirror, copied: &BTreeSet<String>) -> Result<Vec<Str
     let mut following = copied.clone();
     if settings.copies_acls {
         following.extend(acls(source).await?.into_keys());
-        for (key, (resource, entry)) in acls(here).await? {
-            let AclEntry { principal, operation, permission, .. } = entry;
-            let ResourcePattern { kind, name, .. } = resource;
-            let words = format!(
-                "the ACL {permission:?} {operation:?} of {principal:?} on {kind:?} {name:?}"
-            );
-            ours.insert(key, words);
+        for (key, acl) in acls(here).await? {
+            ours.insert(key, format!("the ACL {}", acl_text(&acl)));
         }
     }
     if settings.copies_quotas {
         let theirs = quotas(source).await?;
         for (key, quota) in quotas(here).await? {
             following.extend((theirs.get(&key) == Some(&quota)).then(|| key.clone()));
-            let (entity, name, value) = quota;
-            ours.insert(key, format!("the quota {name}={value} of {}", json!(entity)));
+            ours.insert(key, format!("the quota {}", quota_text(&quota)));
         }
     }
     let mut decide = |_: &Notes, changes: &mut Changes| {

@@ -22,7 +22,7 @@ impl Agreement {
         let notes = mirror.journal.known().await;
         for (topic, index) in partitions_of(&survey.topics) {
             let note = notes.partition(topic.id, index).unwrap_or_default();
-            if !topic.is_copied()
+            if !topic.is_following()
                 || note.state >= State::Waiting
                 || offer.origin_of(topic).is_none()
             {

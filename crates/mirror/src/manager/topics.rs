@@ -1,37 +1,88 @@
 //! Creates topics and partitions, and keeps their settings like the source's (MIRROR-11).
 
+use std::collections::BTreeMap;
+
 use millrace_client::NewTopic;
-use millrace_client::admin::configs::ConfigKind;
+use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_model::MirrorOf;
+use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use tokio::sync::Notify;
 
 use super::agreement::Agreement;
-use crate::core::topic_settings;
-use crate::error::Result;
+use crate::core::topic_settings::{self, is_own};
+use crate::error::{Error, Result};
 use crate::limits::SETTINGS_PER_ROUND;
-use crate::mirror::{Mirror, Offer, Survey, Topic, all, lacks_right};
+use crate::mirror::{Mirror, Offer, POLICY, Survey, TOMBSTONES, Topic, all};
 use crate::side::{for_each, value_of};
+
+/// The remedy for a source that does not show the settings of its topics.
+pub const WITHOUT_SETTINGS: &str = "grant it. If the source's operator does not allow that, state \
+    topic.cleanup.policy and topic.retention.ms in the mirror's file, with one mirror for each kind of topic";
 
 /// A mirror that is to be created.
 pub struct Planned {
     pub topic: NewTopic,
     /// The source's own settings that it does not get.
     pub left_out: String,
+    /// The source's `delete.retention.ms`, if the topic is compacted.
+    pub tombstones_ms: Option<i64>,
 }
 
-/// The mirrors of these topics of the source.
+/// What a new topic gets in this cluster if it asks for nothing.
+pub struct Defaults {
+    pub replication_factor: Option<usize>,
+    settings: BTreeMap<String, String>,
+}
+
+impl Defaults {
+    /// Validates the creation of a topic with this name, which creates nothing. If this client may not create the
+    /// topic, no default is known, and mirrors get all values as their own settings.
+    pub async fn read(mirror: &Mirror, name: &str) -> Result<Defaults> {
+        let Mirror { here, settings, .. } = mirror;
+        let topics = vec![CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 1,
+            replication_factor: settings.replication_factor.unwrap_or(-1),
+            ..Default::default()
+        }];
+        let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
+        let answer = here.ask("read the defaults of topics", here.client.call(&request)).await?;
+        let topic = answer.topics.into_iter().next().unwrap_or_default();
+        let settings = topic.configs.into_iter().flatten();
+        Ok(Defaults {
+            replication_factor: usize::try_from(topic.replication_factor).ok(),
+            settings: settings.filter_map(|entry| Some((entry.name, entry.value?))).collect(),
+        })
+    }
+
+    fn has(&self, key: &str, value: &str) -> bool {
+        self.settings.get(key).is_some_and(|default| default == value)
+    }
+}
+
+/// The mirrors of these topics of the source. `None` stands for a topic whose settings are unknown.
 pub async fn plan(
     mirror: &Mirror,
     offer: &Offer,
     names: &[String],
-) -> Result<Vec<Result<Planned>>> {
+) -> Result<Vec<Option<Planned>>> {
+    let Some(first) = names.first() else { return Ok(Vec::new()) };
+    let overrides = &mirror.settings.overrides;
+    let defaults = Defaults::read(mirror, &mirror.settings.name_here(first)).await?;
     let described = mirror.source.settings(names, &[], None).await?;
+    // With the wrong policy or retention, a copy would lose records.
+    let is_stated = overrides
+        .get(POLICY)
+        .is_some_and(|policy| !policy.contains("delete") || mirror.settings.has_own_retention());
     let planned = names.iter().map(|name| {
-        let denied = || lacks_right(&mirror.source, &format!("DescribeConfigs on topic {name}"));
-        let entries = described.get(name).ok_or_else(denied)?;
-        let mut configs = topic_settings::wanted(entries, &mirror.settings.overrides);
+        let entries = described.get(name).cloned().or_else(|| is_stated.then(Default::default))?;
+        let mut configs = topic_settings::wanted(&entries, overrides);
         configs.insert(MirrorOf::SETTING.to_owned(), mirror.origin(offer, &offer.topics[name]));
-        let left_out = topic_settings::left_out(entries, &configs);
+        let left_out = topic_settings::left_out(&entries, &configs);
+        configs.retain(|key, value| is_pinned(mirror, &entries, key) || !defaults.has(key, value));
+        let is_compacted =
+            value_of(&entries, POLICY).is_some_and(|policy| policy.contains("compact"));
+        let tombstones = value_of(&entries, TOMBSTONES).filter(|_| is_compacted);
         let topic = NewTopic {
             name: mirror.settings.name_here(name),
             partitions: Some(offer.topics[name].partitions.len() as i32),
@@ -39,9 +90,15 @@ pub async fn plan(
             configs,
             ..NewTopic::default()
         };
-        Ok(Planned { topic, left_out })
+        Some(Planned { topic, left_out, tombstones_ms: tombstones.and_then(|ms| ms.parse().ok()) })
     });
     Ok(planned.collect())
+}
+
+/// Whether a mirror gets a setting as its own even if this cluster's default has the same value. An inherited
+/// setting stays inherited, so that a later change of the default applies to the topic, as it does at the source.
+fn is_pinned(mirror: &Mirror, source: &[ConfigEntry], key: &str) -> bool {
+    mirror.settings.overrides.contains_key(key) || is_own(source, key)
 }
 
 /// Creates the topics and partitions that this cluster lacks.
@@ -64,8 +121,10 @@ pub async fn create(
     }
     for names in mirror.missing(survey, offer).await.chunks(SETTINGS_PER_ROUND) {
         mirror.probe_brokers().await?;
-        let planned = plan(mirror, offer, names).await?;
-        outcomes.extend(for_each(&planned, |planned| create_one(mirror, planned)).await);
+        let planned = Vec::from_iter(names.iter().zip(plan(mirror, offer, names).await?));
+        let created =
+            for_each(&planned, |(name, planned)| create_one(mirror, name, planned.as_ref()));
+        outcomes.extend(created.await);
     }
     if outcomes.iter().any(Result::is_ok) {
         changed.notify_one();
@@ -73,8 +132,12 @@ pub async fn create(
     all(outcomes).map(drop)
 }
 
-async fn create_one(mirror: &Mirror, planned: &Result<Planned>) -> Result<()> {
-    let Planned { topic, left_out } = planned.as_ref().map_err(Clone::clone)?;
+async fn create_one(mirror: &Mirror, source_name: &str, planned: Option<&Planned>) -> Result<()> {
+    let Planned { topic, left_out, .. } = planned.ok_or_else(|| {
+        let problem =
+            format!("the mirror's user at the source lacks DescribeConfigs on topic {source_name}");
+        Error::refusal(problem).advise(WITHOUT_SETTINGS)
+    })?;
     mirror.create(topic).await?;
     let settings_left_out = Some(left_out.as_str()).filter(|list| !list.is_empty());
     tracing::info!(
@@ -108,26 +171,30 @@ pub async fn copy_settings(mirror: &Mirror, topics: Vec<&Topic>) -> Result<()> {
     let theirs = source.settings(&names, &[], None).await?;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let ours = here.settings(&names, &[], None).await?;
+    let mut defaults = None;
     let mut outcomes = Vec::new();
     for topic in topics {
-        let (Some(theirs), Some(ours)) = (theirs.get(&topic.source_name), ours.get(&topic.name))
-        else {
+        let Some(ours) = ours.get(&topic.name) else { continue };
+        let theirs = theirs.get(&topic.source_name).cloned().unwrap_or_default();
+        let mut wanted = topic_settings::wanted(&theirs, &settings.overrides);
+        wanted.retain(|key, value| {
+            value_of(ours, key) != Some(value.as_str())
+                || (is_pinned(mirror, &theirs, key) && !is_own(ours, key))
+        });
+        if wanted.is_empty() {
             continue;
-        };
-        let mut wanted = topic_settings::wanted(theirs, &settings.overrides);
-        wanted.retain(|key, value| value_of(ours, key) != Some(value.as_str()));
-        let changes =
-            Vec::from_iter(wanted.iter().map(|(key, value)| (key.as_str(), Some(value.as_str()))));
-        if !changes.is_empty() {
-            let doing = format!("change the settings of {}", topic.name);
-            outcomes.push(
-                here.ask(
-                    &doing,
-                    here.client.alter_configs(ConfigKind::Topic, &topic.name, &changes),
-                )
-                .await,
-            );
         }
+        if defaults.is_none() && wanted.keys().any(|key| !is_pinned(mirror, &theirs, key)) {
+            defaults = Some(Defaults::read(mirror, &mirror.journal.unused_name()).await?);
+        }
+        let changes = Vec::from_iter(wanted.iter().map(|(key, value)| {
+            let is_default = defaults.as_ref().is_some_and(|defaults| defaults.has(key, value));
+            let is_inherited = is_default && !is_pinned(mirror, &theirs, key);
+            (key.as_str(), (!is_inherited).then_some(value.as_str()))
+        }));
+        let doing = format!("change the settings of {}", topic.name);
+        let altering = here.client.alter_configs(ConfigKind::Topic, &topic.name, &changes);
+        outcomes.push(here.ask(&doing, altering).await);
     }
     all(outcomes).map(drop)
 }

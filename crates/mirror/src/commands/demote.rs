@@ -1,9 +1,8 @@
-//! `adopt`: topics that exist here become mirrors (MIRROR-17).
+//! `demote`: topics that exist here become mirrors (MIRROR-17).
 
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_command_support::mirror_notes::{Notes, PartitionNote};
-use millrace_host::Mutex;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_model::{MirrorOf, set_of};
 
@@ -11,44 +10,48 @@ use super::check::check_clusters;
 use super::order::{self, Order};
 use super::{retention, swap};
 use crate::core::positions::GroupNote;
-use crate::error::{Error, Result};
+use crate::error::{Error, Obstacles, Result};
 use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, RIGHTS_ENDED, TopicNote};
+use crate::limits::NAMES_IN_A_SENTENCE;
 use crate::manager::access;
-use crate::mirror::{Mirror, Topic, all, partitions_of};
+use crate::mirror::{Mirror, Offer, Survey, Topic, all, partitions_of};
 use crate::opposite;
 use crate::side::{for_each, value_of};
 use crate::verify::{Logs, verify};
+use crate::wording::listed;
 
 /// The states of a transaction that will still write markers.
 const UNFINISHED: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
+/// What a demotion will do.
+struct Choice {
+    offer: Offer,
+    topics: Vec<Topic>,
+    /// The names of the topics that are copied from their beginning.
+    absent: Vec<String>,
+    /// The partitions that were compared with the source.
+    logs: Vec<Logs>,
+    warnings: Vec<String>,
+}
+
 /// Makes the chosen topics that both clusters have mirrors, and returns their names. If the source copies
 /// them from here, its mirror must be ready for a promotion. Nor may the source keep less than this
-/// cluster. `is_forced` skips both checks.
+/// cluster. `--force` skips both checks.
 ///
 /// # Errors
-/// If a topic belongs to another mirror or has too many partitions, or if the order's time is over.
-pub fn adopt<'a>(
-    mirror: &'a Mirror,
-    order: &'a Order,
-    is_forced: bool,
-) -> BoxFuture<'a, Result<Vec<String>>> {
+/// If there are obstacles, or if the order's time is over.
+pub fn demote<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
         let mut patience = order.patience(mirror);
         patience.insist(|| check_clusters(mirror)).await?;
-        let (topics, absent) = patience.insist(|| choose(mirror, order)).await?;
-        patience.insist(|| check_registry(mirror, &topics)).await?;
-        let logs = patience.insist(|| check_histories(mirror, &topics)).await?;
+        let Choice { offer, topics, absent, logs, warnings } =
+            patience.insist(|| prepare(mirror, order)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
-        let is_checked = !is_forced;
-        if is_checked {
-            let goals = Mutex::default();
-            patience.insist(|| swap::check_ready(mirror, order, &topics, &goals)).await?;
-            patience.insist(|| retention::check_adoption(mirror, &topics)).await?;
-        } else if let Err(error) = Box::pin(retention::check_adoption(mirror, &topics)).await {
-            (order.tell)(&format!("WARN: --force overrides this: {error}"));
+        if !order.is_forced {
+            Box::pin(swap::rehearse(mirror, order, &offer, &topics)).await?;
         }
+        warnings.iter().for_each(|sentence| order.warn(sentence));
         let topics = patience.insist(|| retention::protect(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent, &logs)).await?;
         if mirror.settings.copies_rights() {
@@ -61,18 +64,68 @@ pub fn adopt<'a>(
     })
 }
 
-/// The topics to adopt, and the names of those that are copied from their beginning.
-async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<String>)> {
+/// Chooses the topics, and refuses with all obstacles. It changes nothing.
+async fn prepare(mirror: &Mirror, order: &Order) -> Result<Choice> {
     let offer = mirror.offer().await?;
     mirror.here.client.forget_topics();
     let survey = order.survey(mirror).await?;
-    let mut absent = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_keys());
+    let mut warnings = one_sided(mirror, order, &survey, &offer);
+    let mut obstacles = Obstacles::default();
+    let (topics, absent) = choose(mirror, order, &survey, &offer, &mut obstacles).await;
+    obstacles.take(check_registry(mirror, &topics).await)?;
+    let logs = check_histories(mirror, &survey, &topics, &mut obstacles).await?;
+    for loss in retention::losses(mirror, &topics).await? {
+        if order.is_forced {
+            warnings.push(format!("--force overrides this: {loss}"));
+        } else {
+            obstacles.add(format!("{loss}; change it, or give --force"));
+        }
+    }
+    obstacles.check()?;
+    if absent.is_empty() && order.check(mirror, &topics).is_err() {
+        return Err(Error::refusal(
+            "a --topic matches no ordinary topic that both clusters have and the \
+             mirror's file chooses; check both",
+        ));
+    }
+    Ok(Choice { offer, topics, absent, logs, warnings })
+}
+
+/// Sentences on the chosen topics that only one cluster has. The other one may have deleted them on purpose.
+fn one_sided(mirror: &Mirror, order: &Order, survey: &Survey, offer: &Offer) -> Vec<String> {
+    let (only_here, only_there) = mirror.one_sided(survey, offer, &|name| order.has(name));
+    let here = only_here.chunks(NAMES_IN_A_SENTENCE).map(|names| {
+        format!(
+            "only this cluster has {}. Such a topic is not demoted, and a later swap back copies it to \
+             the source; if the source has deleted it on purpose, add it to exclude in both files",
+            listed(names)
+        )
+    });
+    let there = only_there.chunks(NAMES_IN_A_SENTENCE).map(|names| {
+        format!(
+            "only the source has {}. Such a topic is copied here from its beginning; if it was deleted \
+             here on purpose, add it to exclude",
+            listed(names)
+        )
+    });
+    here.chain(there).collect()
+}
+
+/// The topics to demote, and the names of those that are copied from their beginning.
+async fn choose(
+    mirror: &Mirror,
+    order: &Order,
+    survey: &Survey,
+    offer: &Offer,
+    obstacles: &mut Obstacles,
+) -> (Vec<Topic>, Vec<String>) {
+    let mut absent = Vec::from_iter(mirror.left_out(survey, offer).await.into_keys());
     absent.retain(|name| order.has(name) && !survey.others.contains_key(name));
-    let missing = mirror.missing(&survey, &offer).await;
-    let mut topics = survey.topics;
+    let missing = mirror.missing(survey, offer).await;
+    let mut topics = survey.topics.clone();
     topics.retain(|topic| topic.is_mirror);
     let mirrors = set_of(topics.iter().map(|topic| topic.name.clone()));
-    // An adoption that was interrupted is finished, and other mirrors stay as they are.
+    // A demotion that was interrupted is finished, and other mirrors stay as they are.
     topics.retain(|topic| topic.note.is_adopted);
     for (source_name, there) in &offer.topics {
         let name = mirror.settings.name_here(source_name);
@@ -81,21 +134,22 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
             continue;
         };
         if survey.others.get(&name).is_some_and(Option::is_some) {
-            return Err(Error::refusal(format!(
-                "topic {name} belongs to another mirror; promote it there first"
-            )));
+            obstacles
+                .add(format!("topic {name} belongs to another mirror; promote it there first"));
+            continue;
         }
         if here.partitions.len() > there.partitions.len() {
-            return Err(Error::refusal(format!(
+            obstacles.add(format!(
                 "topic {name} has more partitions here than at the source; add them there first"
-            )));
+            ));
+            continue;
         }
         let origin = MirrorOf {
             name: mirror.settings.name.clone(),
             cluster: offer.cluster.clone(),
             topic: there.id,
         };
-        topics.push(Topic {
+        let mut topic = Topic {
             name,
             source_name: source_name.clone(),
             id: here.id,
@@ -107,24 +161,19 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
                 id: here.id.0.to_string(),
                 origin: origin.to_string(),
                 is_adopted: true,
-                is_swapping: true,
                 ..TopicNote::default()
             },
             origin,
-        });
+        };
+        topic.note.is_swapping = offer.may_follow(&topic);
+        topics.push(topic);
     }
-    // The rights are adopted also if all topics are mirrors already, or were deleted after a failover.
+    // ACLs and quotas are to follow also if all topics are mirrors already, or were deleted after a failover.
     if topics.is_empty() && mirror.settings.copies_rights() {
         let names = missing.iter().map(|name| mirror.settings.name_here(name));
         absent.extend(names.filter(|name| order.has(name)).chain(mirrors));
     }
-    if absent.is_empty() && order.check(mirror, &topics).is_err() {
-        return Err(Error::refusal(
-            "a --topic matches no ordinary topic that both clusters have and the \
-             mirror's file chooses; check both",
-        ));
-    }
-    Ok((topics, absent))
+    (topics, absent)
 }
 
 /// The controller would refuse the registry's topic only after the others are closed to producers.
@@ -138,28 +187,41 @@ async fn check_registry(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
     if mark.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(Error::refusal(
             "topic _schemas holds this cluster's schema registry; end that with `millrace \
-             schemas adopt --undo` first, or leave the topic out",
+             schemas adopt --undo` first, or leave the topic out with --exclude",
         ));
     }
     Ok(())
 }
 
-/// Refuses a topic that would stop at once. A source that is a mirror itself may still lack records.
-async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<Logs>> {
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
-    let following = mirror.source.mirrors_among(&names, None).await?;
+/// Refuses the topics that would stop at once. In a swap the source is our mirror, and may still lack records.
+async fn check_histories(
+    mirror: &Mirror,
+    survey: &Survey,
+    topics: &[Topic],
+    obstacles: &mut Obstacles,
+) -> Result<Vec<Logs>> {
     let mut partitions = partitions_of(topics);
-    partitions.retain(|(topic, _)| !topic.is_mirror && !following.contains(&topic.source_name));
+    partitions.retain(|(topic, _)| !topic.is_mirror && !topic.note.is_swapping);
     let compared =
         all(for_each(&partitions, |(topic, index)| verify(mirror, topic, *index, None)).await)?;
-    for logs in &compared {
-        if let Some(why) = &logs.divergence {
-            return Err(Error::refusal(format!(
-                "{} is no copy of the source ({why}); leave the topic out, or save what \
-                 you need of it and delete it here",
-                logs.here
-            )));
-        }
+    for of_topic in compared.chunk_by(|one, next| one.here.id == next.here.id) {
+        let mut diverged =
+            of_topic.iter().filter_map(|logs| Some((logs, logs.divergence.as_ref()?)));
+        let Some((Logs { here, there, .. }, why)) = diverged.next() else { continue };
+        // Only a later promotion or failover at the source proves that the topic here is out of use (MIRROR-21).
+        let own = survey.topics.iter().find(|topic| topic.id == here.id);
+        let theirs = opposite::note_of(mirror, there, here.id).await?;
+        let remedy = if theirs.is_some_and(|theirs| {
+            !theirs.is_returned && theirs.cut_ms > own.map_or(0, |own| own.note.cut_ms)
+        }) {
+            "the source has taken over, and lacks the last records of this topic. Save those that you \
+             need and delete the topic here, and the mirror copies it again; or leave it out with \
+             --exclude"
+        } else {
+            "this cluster has records that the source lacks, and may be the one in use. Check that the \
+             file has the right direction, or leave the topic out with --exclude"
+        };
+        obstacles.add(format!("{here} is no copy of the source ({why}); {remedy}"));
     }
     Ok(compared)
 }
@@ -214,8 +276,8 @@ async fn note_rights(mirror: &Mirror, order: &Order, topics: &[Topic]) -> Result
         return Ok(());
     }
     for own in access::adopt(mirror, &copied).await? {
-        (order.tell)(&format!(
-            "WARN: {own} is only in this cluster, and stays; remove it if the source has revoked it"
+        order.warn(format_args!(
+            "{own} is only in this cluster, and stays; remove it if the source has revoked it"
         ));
     }
     Ok(())
@@ -261,6 +323,7 @@ async fn note_positions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
             let key = GroupNote::key(&group.id);
             let mut note: GroupNote = notes.get(&key).unwrap_or_default();
             note.is_moved = false;
+            note.has_committed = false;
             note.add(&found.here);
             changes.put(key, &note);
         }

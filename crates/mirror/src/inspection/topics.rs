@@ -1,0 +1,170 @@
+//! Findings on whole topics: those that are not copied, and those that can no longer follow their source.
+
+use std::collections::BTreeMap;
+
+use millrace_command_support::mirror_notes::{Level, State};
+
+use super::{Goal, Inspected, Inspection, Scope};
+use crate::groups::Groups;
+use crate::manager::access;
+use crate::mirror::{Mirror, Topic};
+use crate::side::for_each;
+use crate::wording::listed;
+
+impl Inspection<'_> {
+    /// Fills `found.mirrors` with the wanted topics that can follow, and adds findings on the others.
+    pub(super) async fn inspect_topics(&self, found: &mut Inspected, is_wanted: Scope<'_>) {
+        let Mirror { settings, journal, .. } = self.mirror;
+        for name in found.offer.echoes.clone() {
+            let problem = format!(
+                "{name} is left out, since it is a mirror of this cluster or has the prefix already"
+            );
+            found.add(Level::Warning, problem, "");
+        }
+        for (name, finding) in self.mirror.left_out(&found.survey, &found.offer).await {
+            found.readiness.findings.extend(is_wanted(&name).then_some(finding));
+        }
+        self.inspect_listed_names(found, is_wanted);
+        let missing = self.mirror.missing(&found.survey, &found.offer).await;
+        let mut missing = Vec::from_iter(missing.iter().map(|name| settings.name_here(name)));
+        missing.retain(|name| is_wanted(name));
+        let notes = journal.known().await;
+        for topic in found.survey.topics.clone().into_iter().filter(|topic| topic.is_mirror) {
+            let status = notes.status(topic.id, journal.read_at());
+            let stop = (status.state == State::Stopped).then_some(status.problem);
+            if self.can_follow(found, &topic, stop) {
+                let origin = found.offer.origin_of(&topic);
+                if origin.is_some_and(|origin| origin.partitions.len() > topic.partitions as usize)
+                {
+                    missing.push(topic.name.clone());
+                }
+                found.mirrors.push(topic);
+            }
+        }
+        drop(notes);
+        if !missing.is_empty() {
+            let problem =
+                format!("not created here yet, or without all partitions: {}", listed(missing));
+            found.add(Level::Pending, problem, "");
+        }
+        if !found.mirrors.is_empty()
+            && let Some(sentence) = access::ended(self.mirror).await
+        {
+            found.add(Level::Warning, sentence, "");
+        }
+    }
+
+    /// Names the parts of the file's `topics` that match nothing. A misspelt name would otherwise stay behind.
+    fn inspect_listed_names(&self, found: &mut Inspected, is_wanted: Scope<'_>) {
+        let settings = &self.mirror.settings;
+        for part in settings.listed_topics.iter() {
+            let there = found.offer.topics.keys().chain(&found.offer.echoes);
+            let here = found.survey.topics.iter().map(|topic| &topic.source_name);
+            if there.chain(here).any(|name| part.filter.matches(name))
+                || !is_wanted(&settings.name_here(&part.text))
+                || settings.is_excluded(&part.text)
+            {
+                continue;
+            }
+            // A pattern may be meant for topics that are created later.
+            found.add(
+                if part.is_name() { self.unless_forced() } else { Level::Warning },
+                format!("'{}' in the file's topics matches no topic of the source", part.text),
+                "correct or remove it, or grant Describe on the topic at the source",
+            );
+        }
+    }
+
+    /// Whether a mirror can follow its source. If not, it adds the reason. `stop` is why a process has stopped.
+    fn can_follow(&self, found: &mut Inspected, topic: &Topic, stop: Option<String>) -> bool {
+        let name = &topic.name;
+        let origin = found.offer.topics.get(&topic.source_name);
+        if topic.note.has_gap() {
+            let problem = format!("a failover of {name} has begun");
+            found.add(Level::Obstacle, problem, "finish it with `millrace mirror failover`");
+        } else if !self.mirror.settings.has_topic(&topic.source_name) {
+            found.add(
+                Level::Warning,
+                format!(
+                    "the file no longer chooses {name}, so it stays a mirror and refuses producers"
+                ),
+                "choose it again, or open it with `millrace mirror failover`",
+            );
+        } else if let Some(why) = found.offer.replacement_of(topic).or(stop) {
+            found.add_divergence(topic, &why);
+        } else if origin.is_none_or(|origin| origin.partitions.len() < topic.partitions as usize) {
+            found.add(
+                Level::Obstacle,
+                format!("the source lacks topic {name} or some of its partitions"),
+                "add the partitions there, leave the topic out with --exclude, or keep this copy \
+                 with `millrace mirror failover`",
+            );
+        } else if topic.note.is_swapping && found.offer.may_follow(topic) {
+            let is_promotion = matches!(self.goal, Goal::Promotion(_) | Goal::Rehearsal);
+            found.add(
+                if is_promotion { Level::Obstacle } else { Level::Pending },
+                format!("{name} was demoted, and the source has not promoted it yet"),
+                "run `promote` with the file of the other direction, or call the swap off with \
+                 `demote --undo`",
+            );
+        } else {
+            return true;
+        }
+        false
+    }
+
+    /// Completes the remedy of each finding that a new copy would cure. Deleting the topic is advised only
+    /// if no group has moved to it, since the deletion would remove that group's offsets (MIRROR-21).
+    pub(super) async fn advise_new_copies(&self, found: &mut Inspected) {
+        if found.cured_by_copy.is_empty() {
+            return;
+        }
+        let readers = self.moved_readers(&found.survey.topics).await;
+        for (place, topic) in std::mem::take(&mut found.cured_by_copy) {
+            let advice = match readers.as_ref().map(|readers| readers.get(&topic)) {
+                None => continue,
+                Some(None) => {
+                    "; or delete the topic here, where no group reads it, and the mirror \
+                               copies it again"
+                        .to_owned()
+                }
+                Some(Some(groups)) => format!(
+                    ". Keep the topic here: these groups read it and would lose their offsets: {}",
+                    listed(groups)
+                ),
+            };
+            found.readiness.findings[place].remedy += &advice;
+        }
+    }
+
+    /// The groups that have run here, by the topics that they read. `None` if that is not known.
+    async fn moved_readers(&self, topics: &[Topic]) -> Option<BTreeMap<String, Vec<String>>> {
+        let groups = Groups::list_all_here(self.mirror, topics).await.ok()?;
+        let listings = Vec::from_iter(groups.here.values());
+        let standings = for_each(&listings, |group| groups.confirmed_standing(group, false)).await;
+        let mut readers = BTreeMap::<String, Vec<String>>::new();
+        for (group, standing) in listings.iter().zip(standings) {
+            let standing = standing.ok()?;
+            for (topic, _) in standing.here.keys().filter(|_| standing.is_moved()) {
+                let ids = readers.entry(topic.clone()).or_default();
+                if ids.last() != Some(&group.id) {
+                    ids.push(group.id.clone());
+                }
+            }
+        }
+        Some(readers)
+    }
+}
+
+impl Inspected {
+    /// Adds the obstacle of a topic whose source has another history.
+    pub(super) fn add_divergence(&mut self, topic: &Topic, why: &str) {
+        self.add_cured_by_copy(
+            topic,
+            Level::Obstacle,
+            format!("{} cannot follow its source ({why})", topic.name),
+            "this may be the last copy of some records, so keep it with `millrace mirror failover`, \
+             or save what you need of it",
+        );
+    }
+}
