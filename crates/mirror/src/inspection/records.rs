@@ -62,11 +62,12 @@ struct Watched {
 impl Partition {
     /// The bound of the source's logs that a goal waits for.
     pub fn end_bound(goal: Goal<'_>) -> Bound {
-        let is_exact = matches!(goal, Goal::Promotion(_) | Goal::Groups(_));
-        if is_exact && !Planted::PromotedByHighWatermark.is_here() {
-            Bound::End
-        } else {
-            Bound::HighWatermark
+        if Planted::PromotedByHighWatermark.is_here() {
+            return Bound::HighWatermark;
+        }
+        match goal {
+            Goal::Promotion(_) | Goal::Groups(_) => Bound::End,
+            Goal::Following | Goal::CaughtUp | Goal::Rehearsal => Bound::HighWatermark,
         }
     }
 }
