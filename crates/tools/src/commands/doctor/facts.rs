@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
+use millrace_command_support::mirror_notes::{GroupStatus, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
     BudgetReport, DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport,
@@ -74,10 +75,12 @@ pub struct Facts {
     /// The schema registry's answer to `/v1/status`, with that to `/v1/conflicts` as `conflicts`; null if there is none.
     pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,
-    /// The topics that are mirrors.
-    pub mirrors: BTreeMap<String, millrace_command_support::mirror_notes::TopicStatus>,
-    /// The errors of each mirror's last round, by the mirror's name.
-    pub mirror_problems: BTreeMap<String, Vec<String>>,
+    /// The mirrors whose topic of notes is listed, each with whether the client may read that topic.
+    pub listed_mirrors: BTreeMap<String, bool>,
+    /// The mirrors whose notes were read, by name.
+    pub mirrors: BTreeMap<String, Mirror>,
+    /// The topics of those mirrors.
+    pub mirror_topics: BTreeMap<String, TopicStatus>,
     /// The producers whose open records are older than `--max-delay`.
     pub transactions: BTreeMap<ProducerId, Transaction>,
     /// What could not be gathered, by reason.
@@ -198,6 +201,19 @@ pub struct Group {
     pub rebalances: Option<RebalanceReport>,
     /// The partitions that the group has not read to their end.
     pub lags: BTreeMap<TopicPartition, Lag>,
+}
+
+/// What the notes of a mirror say of the mirror as a whole.
+#[derive(Default)]
+pub struct Mirror {
+    /// Whether it has a topic that is not promoted.
+    pub has_topics: bool,
+    /// Whether one of its processes runs.
+    pub has_process: bool,
+    /// The errors of its last round.
+    pub problems: Vec<String>,
+    /// The groups whose offsets it copies or has copied, by id.
+    pub groups: BTreeMap<String, GroupStatus>,
 }
 
 /// How many offsets of a partition a group has not read.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use millrace_model::BrokerId;
 use millrace_protocol::report::BudgetReport;
 
+use super::mirrors;
 use crate::commands::doctor::facts::Facts;
 use crate::commands::doctor::finding::{Check, Finding};
 use crate::commands::doctor::wording::Commands;
@@ -79,7 +80,7 @@ fn finding(
         .effect(&format!("when it runs short, {effect}"));
     let found = match &**name {
         "coordinators" => found.step(
-            &format!("delete those of the groups without members that are abandoned{}", largest_families(facts)),
+            &format!("delete those of the groups without members that are abandoned{}{}", mirror_exception(facts), largest_families(facts)),
             [commands.line("groups", "--list --state Empty")],
         ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
         "transactions" => found.step(
@@ -95,11 +96,21 @@ fn finding(
     Some(found.step(&format!("if the load is wanted, {more}"), []))
 }
 
+/// A group that a mirror copies has no members here, but is not abandoned.
+fn mirror_exception(facts: &Facts) -> &'static str {
+    let mut groups = facts.groups.iter();
+    let has_copies = groups.any(|(id, group)| mirrors::source_of_group(facts, id, group).is_some());
+    if has_copies { ", but none whose committed offsets a mirror copies" } else { "" }
+}
+
 /// Names the commonest beginnings of the ids of groups without members. An application that invents an id at each
 /// start usually appends a number or a UUID to a fixed name.
 fn largest_families(facts: &Facts) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for (id, _) in facts.groups.iter().filter(|(_, group)| group.state == "Empty") {
+    let idle = facts.groups.iter().filter(|(id, group)| {
+        group.state == "Empty" && mirrors::source_of_group(facts, id, group).is_none()
+    });
+    for (id, _) in idle {
         let is_invented = |word: &&str| word.contains(|letter: char| letter.is_ascii_digit());
         let fixed = id.split_inclusive(['-', '_', '.']).take_while(|word| !is_invented(word));
         *counts.entry(&id[..fixed.map(str::len).sum()]).or_default() += 1;

@@ -1,12 +1,14 @@
 //! Groups that fall behind, rebalance without end, or cannot write their dead letters.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use millrace_command_support::explanation::quoted;
 use millrace_command_support::share_support::{DEAD_LETTER_LEVEL, FEATURE, GROUP_LEVEL};
 use millrace_command_support::txn_diagnosis::span;
 use millrace_protocol::report::RebalanceReport;
 
+use super::mirrors;
 use crate::commands::doctor::facts::{Facts, Group, Lag, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, partitions};
@@ -44,9 +46,16 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
     groups.retain(|(name, group)| group.kind != "share" || !name.ends_with(REDRIVE_SUFFIX));
     groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
-    let findings = groups.into_iter().filter_map(|(name, group)| {
-        let name = quoted(name);
+    let mut at_sources: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let findings = groups.into_iter().filter_map(|(id, group)| {
+        let name = quoted(id);
         let lag = lateness(facts, group)?;
+        if group.state == "Empty"
+            && let Some(mirror) = mirrors::source_of_group(facts, id, group)
+        {
+            at_sources.entry(mirror).or_default().push(name);
+            return None;
+        }
         let command = |action| [commands.line(verb(group), &format!("{action} --group {name}"))];
         let mut finding = if group.state == "Empty" {
             Check::GroupBehind
@@ -65,7 +74,11 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         }
         Some(finding)
     });
-    findings.collect()
+    let mut findings = Vec::from_iter(findings);
+    for (mirror, groups) in &at_sources {
+        findings.push(mirrors::groups_at_source(mirror, groups, commands));
+    }
+    findings
 }
 
 /// Finds share groups whose dead-letter topic takes no dead letters.

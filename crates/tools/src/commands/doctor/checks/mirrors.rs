@@ -1,10 +1,15 @@
-//! Mirrors that have stopped, are stale, stay behind, have no process, or whose rounds fail.
+//! Mirrors that have stopped, are stale, stay behind, have no process, or whose rounds fail, and
+//! groups whose copied offsets are old.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use millrace_command_support::explanation::quoted;
 use millrace_command_support::mirror_notes::State;
+use millrace_command_support::txn_diagnosis::span;
+use millrace_model::MirrorOf;
 
-use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::facts::{Facts, Group, Mirror, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 
@@ -19,7 +24,7 @@ enum Trouble {
 /// One finding for each mirror and kind of trouble.
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut troubles: BTreeMap<(&str, Trouble), Vec<&str>> = BTreeMap::new();
-    for (topic, status) in &facts.mirrors {
+    for (topic, status) in &facts.mirror_topics {
         let trouble = match status.state {
             State::Stopped => Some(Trouble::Stopped),
             State::Unattended => Some(Trouble::Unattended),
@@ -31,43 +36,121 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }
     let findings = troubles.into_iter().map(|((mirror, trouble), topics)| {
         let finding = finding(mirror, trouble, &named("topic", &topics), commands);
-        match facts.mirrors[topics[0]].problem.as_str() {
+        match facts.mirror_topics[topics[0]].problem.as_str() {
             "" => finding,
             problem => finding.effect(&format!("{}, {problem}", topics[0])),
         }
     });
-    let failing = facts.mirror_problems.iter().filter(|(_, problems)| !problems.is_empty());
+    let mut findings = Vec::from_iter(findings);
+    for (name, mirror) in &facts.mirrors {
+        if !mirror.problems.is_empty() {
+            findings.push(failed_round(name, &mirror.problems, commands));
+        }
+        // Without a process all offsets grow old, and the finding for the topics names that cause.
+        if mirror.has_topics && mirror.has_process {
+            findings.extend(old_offsets(name, mirror, facts.max_delay_ms, commands));
+        }
+    }
     findings
-        .chain(failing.map(|(mirror, problems)| failed_round(mirror, problems, commands)))
-        .collect()
+}
+
+/// The mirror at whose source a group may be running. Such a group must be neither started nor deleted here.
+pub fn source_of_group(facts: &Facts, id: &str, group: &Group) -> Option<String> {
+    let settings = || group.lags.keys().map(|(topic, _)| facts.topics.get(topic));
+    let noting = facts.mirrors.iter().find(|(_, mirror)| {
+        mirror.groups.get(id).is_some_and(|status| {
+            // A topic whose settings could not be read may be a mirror.
+            let has_topics = mirror.has_topics || settings().any(|found| found.is_none());
+            if status.has_moved {
+                status.is_behind && has_topics
+            } else {
+                has_topics || mirror.has_process
+            }
+        })
+    });
+    noting.map(|(name, _)| name.clone()).or_else(|| {
+        // If a mirror's notes could not be read, each group that reads its topics may be a copy.
+        let origins = settings().filter_map(|found| MirrorOf::parse(found?.get(keys::MIRROR_OF)?));
+        origins.map(|origin| origin.name).find(|name| !facts.mirrors.contains_key(name))
+    })
+}
+
+/// The note that replaces `group-behind` for groups without members that may run at a mirror's source.
+pub fn groups_at_source(mirror: &str, groups: &[String], commands: &Commands) -> Finding {
+    let groups = named("group", groups);
+    let problem = format!("mirror {mirror} copies old records that {groups} did not read yet");
+    Check::GroupBehind
+        .found(Severity::Note, problem)
+        .effect("a group has no members here while it runs at the source; in both clusters it would process records twice")
+        .step("see where each group runs", describe(mirror, commands))
+}
+
+/// One finding for the groups that follow the source too late, and one for those that no longer follow.
+fn old_offsets(
+    name: &str,
+    mirror: &Mirror,
+    max_delay_ms: i64,
+    commands: &Commands,
+) -> Vec<Finding> {
+    let findings = [false, true].into_iter().filter_map(|has_moved| {
+        let mut old = Vec::from_iter(mirror.groups.values().filter(|status| {
+            status.has_moved == has_moved
+                && (status.is_behind || !has_moved)
+                && status.age_ms > Some(max_delay_ms)
+        }));
+        old.sort_by_key(|status| Reverse(status.age_ms));
+        let age = span(old.first()?.age_ms?);
+        let age = if old.len() > 1 { format!("up to {age}") } else { age };
+        let groups = named("group", old.iter().map(|status| quoted(&status.group)));
+        let finding = if has_moved {
+            Check::Mirror
+                .warning(format!("mirror {name} no longer copies the committed offsets of {groups}, which are {age} old"))
+                .effect("a group that has run in this cluster does not follow the source, but its consumers there still commit offsets")
+                .step("see where each group runs, and keep its consumers in one cluster", describe(name, commands))
+        } else {
+            Check::Mirror
+                .warning(format!("the committed offsets that mirror {name} has copied for {groups} are {age} old"))
+                .step("see what the mirror waits for", describe(name, commands))
+        };
+        Some(finding.effect("after a failover, consumers would process the records since then again"))
+    });
+    findings.collect()
 }
 
 fn failed_round(mirror: &str, problems: &[String], commands: &Commands) -> Finding {
-    let finding = Check::Mirror
-        .warning(format!("mirror {mirror} cannot copy all topics, settings, positions or rights"));
-    let line = commands.line("mirror describe", &format!("./{mirror}.properties"));
+    let finding = Check::Mirror.warning(format!(
+        "mirror {mirror} cannot copy all topics, settings, committed offsets or permissions"
+    ));
     let finding = problems.iter().fold(finding, |finding, problem| finding.effect(problem));
-    finding.step("mend that; the mirror tries again by itself", [line])
+    finding.step("fix that; the mirror tries again by itself", describe(mirror, commands))
 }
 
 fn finding(mirror: &str, trouble: Trouble, topics: &str, commands: &Commands) -> Finding {
-    let line = |verb: &str| [commands.line(verb, &format!("./{mirror}.properties"))];
     match trouble {
         Trouble::Stopped => Check::Mirror
             .found(Severity::Critical, format!("mirror {mirror} has stopped in {topics}"))
             .effect("the source has another history, and this cluster may have the last copy of some records")
-            .step("fail over to keep this copy, or delete the topic here to have it copied anew", line("mirror describe")),
+            .step("see the reason, and the safe remedy for each topic", describe(mirror, commands)),
         Trouble::Unattended => Check::Mirror
             .warning(format!("no process of mirror {mirror} copies {topics}"))
             .effect("new records of the source do not arrive, and producers are refused here")
-            .step("start a process with the mirror's file", line("mirror run")),
+            .step("start a process with the mirror's file", [commands.line("mirror run", &file_of(mirror))]),
         Trouble::Behind => Check::Mirror
             .warning(format!("mirror {mirror} is behind its source in {topics}"))
             .effect("a failover would lose the records that are not copied yet")
-            .step("see its lag, and what it waits for", line("mirror describe")),
+            .step("see its lag, and what it waits for", describe(mirror, commands)),
         Trouble::Stale => Check::Mirror
             .warning(format!("mirror {mirror} is stale in {topics}"))
             .effect("it was behind for longer than delete.retention.ms, and may keep keys that the source has deleted")
-            .step("delete the topic here to have it copied anew", []),
+            .step("see the safe remedy for each topic", describe(mirror, commands)),
     }
+}
+
+fn describe(mirror: &str, commands: &Commands) -> [String; 1] {
+    [commands.line("mirror describe", &file_of(mirror))]
+}
+
+/// The usual name of a mirror's file.
+fn file_of(mirror: &str) -> String {
+    format!("./{mirror}.properties")
 }

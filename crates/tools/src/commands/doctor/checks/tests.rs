@@ -1,5 +1,7 @@
 //! The limits between healthy and not, and which cause gets the blame. `tests/cluster` plants real faults.
 
+mod mirrors;
+
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
 use millrace_protocol::report::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, TopicPartition};
-use millrace_model::topic_names::CLUSTER_METADATA;
+use millrace_model::topic_names::{CLUSTER_METADATA, MIRROR_NOTES_PREFIX};
 use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
@@ -77,6 +77,10 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     }
     let mut topics = add_partitions(survey, source, facts).await;
     let visible_count = topics.len();
+    facts.listed_mirrors.extend(topics.iter().filter_map(|(topic, operations)| {
+        let mirror = topic.strip_prefix(MIRROR_NOTES_PREFIX)?;
+        Some((mirror.to_owned(), operations & Operation::Read.bit() != 0))
+    }));
     if survey.restraint.avoids_denials {
         topics.retain(|_, operations| *operations & Operation::DescribeConfigs.bit() != 0);
     }

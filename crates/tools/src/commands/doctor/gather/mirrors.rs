@@ -1,41 +1,50 @@
-//! What the notes of mirrors say of their topics.
+//! What the notes of mirrors say of their topics and groups.
 
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
-use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX, TopicStatus};
+use millrace_command_support::mirror_notes::{Notes, TopicStatus};
 use millrace_model::{MirrorOf, Timestamp, TopicId};
 
 use super::survey::{BATCH, Subject, Survey};
-use crate::commands::doctor::facts::{Facts, keys};
+use crate::commands::doctor::facts::{Facts, Mirror, keys};
 
 const SUBJECT: Subject = Subject { name: "mirrors", right: "Read on the topics _mirror-*" };
 
-/// Adds the status of each topic that is a mirror, and the errors of each mirror.
+/// Adds each mirror whose notes can be read, and the status of its topics.
 pub async fn gather(survey: &Survey, facts: &mut Facts) {
+    let avoids_denials = survey.restraint.avoids_denials;
     let mut mirrors: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (topic, settings) in &facts.topics {
         if let Some(mirror) = settings.get(keys::MIRROR_OF).and_then(MirrorOf::parse) {
             mirrors.entry(mirror.name).or_default().push(topic);
         }
-        // A mirror that cannot create its topics has only its notes.
-        if let Some(name) = topic.strip_prefix(TOPIC_PREFIX)
-            && !survey.restraint.avoids_denials
-        {
-            mirrors.entry(name.to_owned()).or_default();
+    }
+    // A mirror has only its notes if it cannot create its topics, or if all of them are promoted.
+    for (name, may_read) in &facts.listed_mirrors {
+        if *may_read || !avoids_denials {
+            mirrors.entry(name.clone()).or_default();
         }
     }
     for (name, topics) in mirrors {
-        let is_listed = facts.partitions.contains_key(&(format!("{TOPIC_PREFIX}{name}"), 0));
-        if survey.restraint.avoids_denials && !is_listed && !facts.has_all_topics {
+        // Notes that are not listed are hidden from the client, unless it sees all topics.
+        let may_read = facts.listed_mirrors.get(&name).copied().unwrap_or(facts.has_all_topics);
+        if avoids_denials && !may_read {
             survey.denied(SUBJECT);
             continue;
         }
         let mut notes = Notes::new(&name);
         match of_mirror(&survey.cluster, &mut notes, &topics, facts.now).await {
             Ok(found) => {
-                facts.mirrors.extend(found);
-                facts.mirror_problems.insert(name, notes.problems(facts.now));
+                let groups = notes.groups(facts.now).into_iter();
+                let mirror = Mirror {
+                    has_topics: !found.is_empty(),
+                    has_process: notes.processes(facts.now) > 0,
+                    problems: notes.problems(facts.now),
+                    groups: groups.map(|status| (status.group.clone(), status)).collect(),
+                };
+                facts.mirrors.insert(name, mirror);
+                facts.mirror_topics.extend(found);
             }
             Err(error) => survey.failed(SUBJECT, &error),
         }
