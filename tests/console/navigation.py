@@ -28,6 +28,8 @@ PAGES = {
     "brokers/2/configuration": "zone-2",
     "brokers/2/logging": "INFO",
     "moves": "No replica is moving",
+    "mirrors": "A mirror copies topics and committed offsets from another cluster",
+    "mirrors/missing": "There is no such mirror",
     "quorum": "Voters that answer3 of 3",
     "configuration": "Properties file",
     "quotas": "No client is limited",

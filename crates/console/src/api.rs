@@ -110,6 +110,9 @@ routes! {
     POST "schemas/check" => schemas::changes::check, schemas::changes::SCHEMA_FIELDS;
     POST "schemas/register" => schemas::changes::register, schemas::changes::SCHEMA_FIELDS;
     POST "schemas/delete" => schemas::changes::delete_version, "subject version deletion";
+    GET "mirrors" => mirrors::list, "q skip limit";
+    GET "mirror" => mirrors::describe, "mirror state q skip limit";
+    GET "mirror/groups" => mirrors::groups, "mirror q skip limit";
     GET "moves" => moves::list, "q skip limit";
     GET "moves/preview" => reassign::preview, "topic partition brokers replication_factor";
     POST "moves/start" => reassign::start, "topic items";

@@ -118,6 +118,11 @@ pub const MAX_SHOWN_HOLDS: usize = 10;
 pub const MAX_REASSIGNED_PARTITIONS: usize = 500;
 /// Moves that one request to the controller cancels.
 pub const CANCELS_AT_ONCE: usize = 1000;
+/// The time to read the notes of one mirror for the page Mirrors.
+pub const MIRROR_NOTES_TIMEOUT: Duration = Duration::from_secs(10);
+/// An older inspection of a mirror is outdated. A mirror inspects every three rounds, and the longest
+/// `interval.ms` is one minute.
+pub const MAX_INSPECTION_AGE: Duration = Duration::from_secs(4 * 60);
 /// A longer name in an assignment names no topic.
 pub const MAX_TOPIC_NAME_BYTES: usize = 249;
 

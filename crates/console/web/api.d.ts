@@ -133,9 +133,12 @@ declare namespace Api {
   interface TopicHead extends Health {
     name: string;
     internal: boolean;
+    /** Also true for the topics of the schema registry and of mirrors' notes. */
+    counts_as_internal: boolean;
     replication_factor: number;
   }
   interface TopicRow extends TopicHead {
+    mirror_name: string | null;
     records: Long | null;
     bytes: Long | null;
     tiered_bytes: Long | null;
@@ -155,7 +158,53 @@ declare namespace Api {
       lag_records: number;
       lag_ms: number;
       skipped: number;
+      last_record_ms: number | null;
     } | null;
+    progress: MirrorTopic;
+  }
+  type MirrorState = "copying" | "following" | "waiting" | "stopped" | "promoted" | "returned";
+  /** Without Read on the mirror's notes, only `topic` is known. */
+  interface MirrorTopic {
+    topic: string;
+    state: MirrorState | null;
+    reason: string;
+    is_stale: boolean;
+    lag_records: Long | null;
+    lag_seconds: number | null;
+    /** When a process last saw a new record at the source. */
+    last_record: Long | null;
+  }
+  interface MirrorRow {
+    name: string;
+    source: string | null;
+    processes: number | null;
+    topics: number;
+    /** The topics that are not promoted. */
+    mirror_topics: number;
+    states: Partial<Record<MirrorState, number>>;
+    lag_records: Long | null;
+    lag_seconds: number | null;
+  }
+  interface MirrorDetails extends MirrorRow, Page<MirrorTopic> {
+    /** The topics of the cluster whose settings the user may not see. */
+    unchecked_topics: number;
+    /** The errors of the mirror's last round. */
+    problems: string[];
+    inspection: Inspection | null;
+    notes_error: string | null;
+  }
+  interface Inspection {
+    age_seconds: number;
+    is_outdated: boolean;
+    is_partial: boolean;
+    findings: { level: "obstacle" | "pending" | "warning"; problem: string; remedy: string }[];
+    busy_topics: { topic: string; last_record_seconds: number }[];
+  }
+  interface MirrorGroup {
+    group: string;
+    state: string;
+    lag_records: Long | null;
+    offsets_age_seconds: number | null;
   }
   interface Partition {
     partition: number;
@@ -422,6 +471,9 @@ declare namespace Api {
     transactions: Page<TransactionRow> & { warning: string | null };
     "transactions/holds": Holds;
     transaction: Transaction;
+    mirrors: Page<MirrorRow>;
+    mirror: MirrorDetails;
+    "mirror/groups": Page<MirrorGroup>;
     "moves/preview": MovePlan;
     moves: Page<Move> & Progress & { moving: number };
     subjects: Page<SubjectRow>;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use millrace_client::ClusterClient;
+use millrace_client::admin::pages::name_of;
 use millrace_model::BrokerId;
+use millrace_model::topic_names::{INTERNAL, MIRROR_NOTES_PREFIX, SCHEMAS};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -35,6 +37,12 @@ pub fn number(count: &Value) -> usize {
     count.as_u64().and_then(|count| count.try_into().ok()).unwrap_or(0)
 }
 
+/// Whether lists hide a topic by default: Kafka's internal topics, the schema registry's topic, and
+/// the notes of mirrors.
+pub fn counts_as_internal(topic: &str) -> bool {
+    INTERNAL.contains(&topic) || topic == SCHEMAS || topic.starts_with(MIRROR_NOTES_PREFIX)
+}
+
 async fn count(client: &ClusterClient) -> Result<Value> {
     let mut topics = 0;
     let mut internal = 0;
@@ -44,7 +52,7 @@ async fn count(client: &ClusterClient) -> Result<Value> {
     let mut pages = client.topic_pages("");
     while let Some(page) = pages.next_page().await? {
         topics += page.len();
-        internal += page.iter().filter(|topic| topic.is_internal).count();
+        internal += page.iter().filter(|topic| counts_as_internal(name_of(topic))).count();
         for partition in page.iter().flat_map(|topic| &topic.partitions) {
             *leaders.entry(partition.leader_id).or_default() += 1;
             partition.replica_nodes.iter().for_each(|id| *replicas.entry(*id).or_default() += 1);

@@ -87,8 +87,11 @@ pub async fn list(call: Call) -> Result<Value> {
         topics = params.page(topics)?.1;
     }
     let ([starts, ends], sizes) = figures(client, &topics).await?;
+    let mirrors =
+        Box::pin(mirrors::names_by_topic(client, topics.iter().map(name).collect())).await;
     let items = topics.iter().map(|topic| {
         let mut item = summary(topic);
+        item["mirror_name"] = json!(mirrors.get(name(topic)));
         item["records"] =
             long(sum(keys(topic).map(|key| Some(ends.get(&key)? - starts.get(&key)?))));
         item["bytes"] = long(sum(keys(topic).map(|key| sizes.local.get(&key).copied())));
@@ -114,7 +117,9 @@ async fn select(call: &Call, listing: &Listing) -> Result<Value> {
     let mut first_rows: Vec<(usize, String)> = Vec::new();
     let mut pages = call.client.topic_pages("");
     while let Some(page) = pages.next_page().await? {
-        for topic in page.iter().filter(|topic| *internal || !topic.is_internal) {
+        for topic in
+            page.iter().filter(|topic| *internal || !census::counts_as_internal(name_of(topic)))
+        {
             let has_problem = |silent| {
                 let mut all = topic.partitions.iter();
                 all.any(|one| {
@@ -185,16 +190,25 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
 
 /// The metadata of a topic, with the operations that the person may perform on it.
 pub(super) async fn with_operations(client: &ClusterClient, name: &str) -> Result<Topic> {
-    let name = Some(name.to_owned());
+    let topic = all_with_operations(client, &[name]).await?.pop().unwrap_or_default();
+    ClientError::check(topic.error_code, None)?;
+    Ok(topic)
+}
+
+/// Like [`with_operations`] for several topics, each with its own error code.
+pub(super) async fn all_with_operations(
+    client: &ClusterClient,
+    names: &[&str],
+) -> Result<Vec<Topic>> {
+    let topic =
+        |name: &&str| MetadataRequestTopic { name: Some((*name).to_owned()), ..Default::default() };
     let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
+        topics: Some(names.iter().map(topic).collect()),
         allow_auto_topic_creation: false,
         include_topic_authorized_operations: true,
         ..Default::default()
     };
-    let topic = client.refresh_by(&request).await?.topics.pop().unwrap_or_default();
-    ClientError::check(topic.error_code, None)?;
-    Ok(topic)
+    Ok(client.refresh_by(&request).await?.topics)
 }
 
 /// Creates a topic.
@@ -287,6 +301,7 @@ fn summary(topic: &Topic) -> Value {
     json!({
         "name": name(topic),
         "internal": topic.is_internal,
+        "counts_as_internal": census::counts_as_internal(name(topic)),
         "partitions": topic.partitions.len(),
         // A partition that is being moved has more replicas for a while.
         "replication_factor": partitions().map(|partition| partition.replica_nodes.len()).min(),

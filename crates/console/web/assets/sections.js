@@ -5,6 +5,7 @@ import { aclsPage } from "./pages/acls.js";
 import { brokerPage, brokersPage } from "./pages/brokers.js";
 import { configurationPage } from "./pages/configs.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
+import { mirrorPage, mirrorsPage } from "./pages/mirrors.js";
 import { movesPage } from "./pages/moves.js";
 import { overviewPage } from "./pages/overview.js";
 import { quorumPage } from "./pages/quorum.js";
@@ -55,6 +56,14 @@ export const SECTIONS = [
     detail: brokerPage,
   },
   { path: "moves", title: "Moves", icon: "move", key: "m", page: movesPage },
+  {
+    path: "mirrors",
+    title: "Mirrors",
+    icon: "mirror",
+    key: "i",
+    page: mirrorsPage,
+    detail: mirrorPage,
+  },
   { path: "quorum", title: "Quorum", icon: "quorum", key: "q", page: quorumPage },
   {
     path: "configuration",

@@ -36,7 +36,7 @@ const STATES = ["", "Stable", "Empty", "NotReady", ...REBALANCING].map((state) =
 const QUEUE_CHARTS =
   "A queue is charted from the first look at this tab on. Its lag counts from the oldest unfinished message, and so includes later ones that are finished.";
 /** Kafka allows a group whose name is empty. */
-const NO_NAME = "(no name)";
+export const NO_NAME = "(no name)";
 
 /** @satisfies {Record<string, Column<Api.GroupRow>>} */
 export const GROUP_COLUMNS = {

@@ -25,7 +25,7 @@ export async function topicPage(name) {
   const note = `${plural(topic.partitions, "partition")} · replication factor ${topic.replication_factor} · id ${topic.id}`;
   const badges = [
     topicBadge(topic),
-    topic.internal && badge("Internal"),
+    topic.counts_as_internal && badge("Internal"),
     topic.mirror && badge("Mirror"),
   ];
   const actions = [

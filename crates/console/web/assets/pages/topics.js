@@ -19,10 +19,11 @@ export const TOPIC_COLUMNS = {
   name: {
     title: "Topic",
     sort: "name",
-    cell: ({ name, internal }) => [
+    cell: ({ name, counts_as_internal, mirror_name }) => [
       link(name, ["topics", name]),
       " ",
-      internal && badge("Internal"),
+      counts_as_internal && badge("Internal"),
+      mirror_name && badge("Mirror"),
     ],
   },
   health: { title: "Health", cell: topicBadge },

@@ -131,10 +131,15 @@ export function noSuchPage() {
  * @param {Child} [action]
  */
 export function state(name, title, text, action) {
-  const parts = text
-    .split(/`(.*?)`/)
-    .map((part, index) => (index % 2 ? h("code", "", part) : part));
-  return h("div", "state", icon(name), h("h2", "", title), h("p", "", parts), action);
+  return h("div", "state", icon(name), h("h2", "", title), h("p", "", withCode(text)), action);
+}
+
+/**
+ * Shows what stands between backticks as code.
+ * @param {string} text
+ */
+export function withCode(text) {
+  return text.split(/`(.*?)`/).map((part, index) => (index % 2 ? h("code", "", part) : part));
 }
 
 /**
