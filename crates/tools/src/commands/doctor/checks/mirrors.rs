@@ -105,7 +105,7 @@ fn old_offsets(
         let finding = if has_moved {
             Check::Mirror
                 .warning(format!("mirror {name} no longer copies the committed offsets of {groups}, which are {age} old"))
-                .effect("a group that has run in this cluster does not follow the source, but its consumers there still commit offsets")
+                .effect("a group that has run in this cluster does not follow the source, and its offsets there are ahead")
                 .step("see where each group runs, and keep its consumers in one cluster", describe(name, commands))
         } else {
             Check::Mirror
