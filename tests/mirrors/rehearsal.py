@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """What an operator learns before a cutover, and that copied history is not live traffic. With WORDs, the cases whose names contain one."""
-import json, os, subprocess, threading, time
+import itertools, json, os, subprocess, threading, time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+from confluent_kafka import TopicPartition  # type: ignore[import-not-found]
 
 from mirror_sites import QUIET, Site, copied, metrics, mirror_of, pass_round, run_cases, send, warnings
 from mirrors import Mirror, consumer_of
@@ -63,9 +65,10 @@ def all_commands_name_all_obstacles(old: Site, new: Site) -> None:
     mirror = mirror_of(old, new, "all", "topics=all, all-.*, all-mispelt, all-later-.*")
     expected = ["the source lacks topic all-gone", "all-twice is not copied", "'all-mispelt' in the file's topics matches no topic"]
     said = [mirror.refuses("all-twice", "wait"), mirror.refuses("all-twice", "promote", *every)]
-    said += [findings(mirror, *words, status=status)[1] for status, *words in [(1, "check"), (0, "describe"), (1, "promote", *every, "--dry-run", *QUIET)]]
+    said += [findings(mirror, "check", status=1)[1], findings(mirror, "describe")[1]]
+    said.append(findings(mirror, "promote", *every, "--dry-run", *QUIET, status=1)[1])
     for text in said:
-        assert all(words in text for words in expected) and "delete the" not in text, text
+        assert all(words in text for words in expected) and "delete" not in next(line for line in text.splitlines() if "all-twice is" in line), text
     assert "warning: 'all-later-.*'" in said[2] and "pending: no process of the mirror runs" in said[4], said
 
     mirror = mirror_of(old, new, "all", "exclude=all-gone,all-twice")
@@ -178,7 +181,75 @@ def a_group_follows_until_it_commits(old: Site, new: Site) -> None:
     with old.stopped():
         ages = {row["group"]: row["offsets_age_seconds"] for row in mirror.do("describe")["groups"]}
         assert ages["committing"] > ages["watching"], ages
-        assert warnings(mirror, "failover", "--topic", "drill").strip().endswith("since: committing")
+        assert warnings(mirror, "failover", "--topic", "drill").strip().endswith("start here: committing")
+
+
+def a_test_that_ran_ahead_is_named(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "ahead", "a b c d")
+    for group in ("tested", "has-moved"):
+        old.position(group, "ahead", commit=1)
+        mirror.do("wait", "--group", group)
+        new.position(group, "ahead", commit=4)
+    pass_round(old, new, "ahead")
+    old.position("tested", "ahead", commit=2)
+    text = findings(mirror, "promote", "--topic", "ahead", "--dry-run", *QUIET)[1]
+    assert '"tested" has run here' in text and "would skip 2 offsets" in text and "has-moved" not in text, text
+    assert '"has-moved" has committed at the source' in warnings(mirror_of(new, old, "ahead", user="admin"), "demote", "--topic", "ahead")
+    mirror.stop()
+
+
+def a_clean_dry_run_is_followed_by_a_promotion(old: Site, new: Site) -> None:
+    """Neither a long transaction nor a consumer that commits all the time without a membership is an obstacle."""
+    def commit() -> None:
+        consumer = consumer_of(old.address, "busy-job")
+        for offset in itertools.takewhile(lambda _: not has_ended.wait(0.005), itertools.count()):
+            consumer.commit(offsets=[TopicPartition("busy", 0, 1, str(offset))], asynchronous=False)
+        consumer.close()
+
+    mirror = copied(old, new, "busy", "a b")
+    has_ended = threading.Event()
+    job = threading.Thread(target=commit, daemon=True)
+    job.start()
+    until("the group is copied", lambda: new.position("busy-job", "busy")[0] == 1)
+    pass_round(old, new, "busy")
+    writer = old.producer("busy", transactional_id="busy")
+    writer.begin_transaction()
+    send(writer, "busy", "c")
+    found, _ = findings(mirror, "promote", "--topic", "busy", "--dry-run", "--quiet-ms", "1000")
+    assert [(row["group"], row["state"]) for row in found["groups"]] == [("busy-job", "runs-at-source")], found
+    writer.commit_transaction(left())
+    assert "group busy-job still runs at the source" in warnings(mirror, "promote", "--topic", "busy", *QUIET)
+    has_ended.set()
+    job.join()
+    mirror.stop()
+    assert new.keys("busy") == ["a", "b", "c"]
+
+
+def an_early_promotion_is_taken_back(old: Site, new: Site) -> None:
+    """The stranded record arrives, while groups and ACLs stay as they are."""
+    old.create("early-other", 1)
+    old.write("early-other", "a b")
+    old.create("early", 1)
+    old.position("early", "early-other", commit=1)
+    old.grant("shop", "Write", "--topic early")
+    mirror = mirror_of(old, new, "early", "acls=true", user="admin")
+    mirror.start()
+    mirror.do("wait", "--group", "early")
+    until("the ACL is copied", lambda: "User:shop" in new.do("acls --list --topic early"))
+    new.position("early", "early-other", commit=2)
+    assert "go on following the source while these topics are mirrors: early-other" in warnings(mirror, "promote", "--topic", "early", *QUIET)
+    assert "ACLs" not in warnings(mirror, "promote", "--topic", "early.*", *QUIET)
+    until("the promotion has ended the ACLs", lambda: "rights-ended" in new.keys("_mirror-early"))
+    old.do("acls --remove --force --topic early")
+    old.write("early-other", "stranded")
+    with member(new, "early", "early-other"):
+        for _ in range(2):
+            mirror.do("demote", "--topic", "early-other")
+    mirror.do("wait")
+    pass_round(old, new, "early")
+    mirror.stop()
+    assert new.keys("early-other") == ["a", "b", "stranded"] and new.position("early", "early-other")[0] == 2
+    assert "User:shop" in new.do("acls --list --topic early")
 
 
 def no_advice_deletes_a_topic_in_use(old: Site, new: Site) -> None:
@@ -188,7 +259,7 @@ def no_advice_deletes_a_topic_in_use(old: Site, new: Site) -> None:
     old.do("topics --delete --topic advice")
     old.create("advice", 1)
     old.write("advice", "x")
-    mirror.refuses("delete the topic here, where no group reads it", "wait")
+    mirror.refuses("No group reads the topic here, so you can also delete it here", "wait")
     new.position("moved-reader", "advice", commit=1)
     assert "delete" not in mirror.refuses("would lose their offsets: moved-reader", "wait").replace("was deleted", "")
     new.do("groups --delete --group moved-reader")
@@ -272,4 +343,5 @@ def only_needed_settings_are_set(old: Site, new: Site) -> None:
 
 run_cases([all_commands_name_all_obstacles, check_shows_what_stays_behind, a_share_group_skips_nothing, a_group_follows_until_it_commits,
            no_advice_deletes_a_topic_in_use, topics_of_one_side_are_named, history_is_not_live_traffic, only_needed_settings_are_set,
-           a_source_may_hide_its_settings_and_other_groups])
+           a_test_that_ran_ahead_is_named, a_clean_dry_run_is_followed_by_a_promotion, a_source_may_hide_its_settings_and_other_groups,
+           an_early_promotion_is_taken_back])

@@ -48,6 +48,8 @@ pub struct Inspection<'a> {
     /// The offsets at the source when each group was last read. A group whose offsets change is running,
     /// also if it has no members.
     group_offsets: BTreeMap<String, Positions>,
+    /// The groups that were seen to commit in that way.
+    committing: BTreeSet<String>,
     has_looked: bool,
 }
 
@@ -55,9 +57,9 @@ pub struct Inspection<'a> {
 pub struct Inspected {
     pub offer: Offer,
     pub survey: Survey,
-    /// The topics that are still mirrors and can follow their source.
+    /// The topics that are still mirrors and can follow their source, sorted by name.
     pub mirrors: Vec<Topic>,
-    /// Their partitions, as far as the leaders in both clusters have answered.
+    /// Their partitions in order, as far as the leaders in both clusters have answered.
     pub partitions: Vec<Partition>,
     pub readiness: Readiness,
     /// The topics that the goal's groups read, and whose offsets the mirror does not copy.
@@ -87,6 +89,7 @@ impl<'a> Inspection<'a> {
             is_forced,
             watch: Watch::default(),
             group_offsets: BTreeMap::new(),
+            committing: BTreeSet::new(),
             has_looked: false,
         }
     }
@@ -121,6 +124,8 @@ impl<'a> Inspection<'a> {
         let is_only_waiting = found.has(Level::Pending) && !found.has(Level::Obstacle);
         if !self.has_looked || self.goal.looks_ahead() || !is_only_waiting {
             let inspected = Box::pin(self.inspect_old_records(&mut found)).await;
+            found.take(inspected);
+            let inspected = Box::pin(self.inspect_access(&mut found)).await;
             found.take(inspected);
             let inspected = Box::pin(self.inspect_groups(&mut found)).await;
             found.take(inspected);

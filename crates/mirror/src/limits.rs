@@ -52,6 +52,8 @@ pub const RETURNED_AT_ONCE: usize = 20_000;
 /// `describe` says that a transaction may hang if it has written nothing for this long.
 pub const LONG_TRANSACTION_MS: i64 = 60_000;
 
+/// A transaction that has written nothing for Kafka's default `transaction.max.timeout.ms` fails a dry run.
+pub const HANGING_TRANSACTION_MS: i64 = 900_000;
 /// A topic that has received a record at the source within this time counts as still written to.
 pub const BUSY_MS: i64 = 600_000;
 /// `check` warns of a compacted topic whose `delete.retention.ms` is shorter.

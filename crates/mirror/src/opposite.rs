@@ -9,7 +9,6 @@ use millrace_model::{ErrorCode, MirrorOf, TopicId};
 use crate::error::Result;
 use crate::journal::{ACLS, QUOTAS, TOPICS, TopicNote};
 use crate::mirror::Mirror;
-use crate::side::LedPartition;
 
 /// The keys of the ACLs and quotas that opposite mirrors had copied before their promotion or failover.
 pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
@@ -27,15 +26,11 @@ pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
     Ok(keys)
 }
 
-/// The source's note of the topic of `there`, if that topic was a mirror of the one with the id `own`.
-pub async fn note_of(
-    mirror: &Mirror,
-    there: &LedPartition,
-    own: TopicId,
-) -> Result<Option<TopicNote>> {
-    let all = all_notes(mirror).await?;
-    let mut noted = all.iter().filter_map(|notes| notes.topic(&there.topic, there.id));
-    Ok(noted.find(|note| MirrorOf::parse(&note.origin).is_some_and(|origin| origin.topic == own)))
+/// Among the notes of the source's mirrors, that of its topic `name` with the id `id`, if this topic was a mirror of
+/// the one with the id `own` here.
+pub fn note_of(all: &[Notes], name: &str, id: TopicId, own: TopicId) -> Option<TopicNote> {
+    let mut noted = all.iter().filter_map(|notes| notes.topic(name, id));
+    noted.find(|note| MirrorOf::parse(&note.origin).is_some_and(|origin| origin.topic == own))
 }
 
 /// The notes of a mirror at the source, if this client may read them.
@@ -55,7 +50,7 @@ pub async fn notes_at_source(mirror: &Mirror, name: &str) -> Result<Option<Notes
 }
 
 /// The notes of all mirrors at the source. In Kafka, any writer could have made such topics, so they do not count.
-async fn all_notes(mirror: &Mirror) -> Result<Vec<Notes>> {
+pub async fn all_notes(mirror: &Mirror) -> Result<Vec<Notes>> {
     let source = &mirror.source;
     if !source.has_mirrors().await? {
         return Ok(Vec::new());

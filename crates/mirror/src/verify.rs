@@ -115,7 +115,8 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
         }
         (None, None) if topic.note.is_adopted && tail.has_records() => {
             // A source that had copied this whole log may have compacted its last records since.
-            let note = Box::pin(opposite::note_of(mirror, &logs.there, topic.id)).await?;
+            let all = Box::pin(opposite::all_notes(mirror)).await?;
+            let note = opposite::note_of(&all, &logs.there.topic, logs.there.id, topic.id);
             let cut = note.and_then(|note| note.cuts.get(logs.there.index as usize).copied());
             let lacks = format!("the source lacks the last records before offset {end}");
             return Ok((cut != Some(end)).then_some(lacks));

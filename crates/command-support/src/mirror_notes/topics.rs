@@ -22,6 +22,9 @@ pub struct TopicNote {
     /// Nothing is copied to the topic in this state (MIRROR-17).
     #[serde(rename = "is_handing_over")]
     pub is_swapping: bool,
+    /// Whether the demotion has only taken back a promotion here. The applications still run here then, so their
+    /// groups and ACLs stay as they are.
+    pub is_resumed: bool,
     /// The source's log starts at the demotion. Only retention deletes the records before them.
     pub kept_before: Vec<i64>,
     /// Where the source's records end in each partition. Empty before a promotion or failover.

@@ -149,12 +149,13 @@ pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
         vec![one.group.escape_debug().to_string(), cell(one.age_ms.map(|ms| ms / 1_000))]
     });
     table(output, &["GROUP", "OFFSETS-AGE-SECONDS"], rows.collect());
-    let behind = Vec::from_iter(groups.iter().filter(|one| one.is_behind).map(|one| &one.group));
-    if !behind.is_empty() {
+    let mut stuck = Vec::from_iter(groups);
+    stuck.retain(|one| one.is_behind || one.has_moved);
+    if !stuck.is_empty() {
         eprintln!(
-            "WARN: the offsets of these groups had stopped following the source, so they read again \
-             all that they have read there since: {}",
-            listed(behind)
+            "WARN: the offsets of these groups had stopped following the source, so they may repeat or \
+             skip records; check their offsets before they start here: {}",
+            listed(stuck.iter().map(|one| &one.group))
         );
     }
 }

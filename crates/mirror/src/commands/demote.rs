@@ -1,10 +1,12 @@
 //! `demote`: topics that exist here become mirrors (MIRROR-17).
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_command_support::mirror_notes::{Notes, PartitionNote};
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
-use millrace_model::{MirrorOf, set_of};
+use millrace_model::{MirrorOf, TopicId, set_of};
 
 use super::check::check_clusters;
 use super::order::{self, Order};
@@ -47,19 +49,24 @@ pub fn demote<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<
         patience.insist(|| check_clusters(mirror)).await?;
         let Choice { offer, topics, absent, logs, warnings } =
             patience.insist(|| prepare(mirror, order)).await?;
-        patience.insist(|| check_groups(mirror, &topics)).await?;
+        // The groups and ACLs of these topics follow the source from now on.
+        let handed = Vec::from_iter(topics.iter().filter(|topic| !topic.note.is_resumed).cloned());
+        let hands_over = topics.is_empty() || !handed.is_empty();
+        patience.insist(|| check_groups(mirror, &handed)).await?;
         if !order.is_forced {
             Box::pin(swap::rehearse(mirror, order, &offer, &topics)).await?;
         }
         warnings.iter().for_each(|sentence| order.warn(sentence));
         let topics = patience.insist(|| retention::protect(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent, &logs)).await?;
-        if mirror.settings.copies_rights() {
+        if hands_over && mirror.settings.copies_rights() {
             patience.insist(|| note_rights(mirror, order, &topics)).await?;
         }
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
-        patience.insist(|| note_positions(mirror, &topics)).await?;
+        if hands_over {
+            patience.insist(|| note_positions(mirror, &handed)).await?;
+        }
         Ok(topics.into_iter().map(|topic| topic.name).chain(absent).collect())
     })
 }
@@ -71,9 +78,10 @@ async fn prepare(mirror: &Mirror, order: &Order) -> Result<Choice> {
     let survey = order.survey(mirror).await?;
     let mut warnings = one_sided(mirror, order, &survey, &offer);
     let mut obstacles = Obstacles::default();
-    let (topics, absent) = choose(mirror, order, &survey, &offer, &mut obstacles).await;
+    let (mut topics, absent) = choose(mirror, order, &survey, &offer, &mut obstacles).await;
+    let taken_over = Box::pin(find_takeovers(mirror, &mut topics)).await?;
     obstacles.take(check_registry(mirror, &topics).await)?;
-    let logs = check_histories(mirror, &survey, &topics, &mut obstacles).await?;
+    let logs = check_histories(mirror, &taken_over, &topics, &mut obstacles).await?;
     for loss in retention::losses(mirror, &topics).await? {
         if order.is_forced {
             warnings.push(format!("--force overrides this: {loss}"));
@@ -165,7 +173,11 @@ async fn choose(
             },
             origin,
         };
-        topic.note.is_swapping = offer.may_follow(&topic);
+        topic.note.is_swapping = offer.follows(&topic);
+        if offer.may_follow(&topic) && !topic.note.is_swapping {
+            let permission = format!("DescribeConfigs on topic {source_name}");
+            obstacles.add(mirror.source.lacks(&permission).to_string());
+        }
         topics.push(topic);
     }
     // ACLs and quotas are to follow also if all topics are mirrors already, or were deleted after a failover.
@@ -174,6 +186,24 @@ async fn choose(
         absent.extend(names.filter(|name| order.has(name)).chain(mirrors));
     }
     (topics, absent)
+}
+
+/// Returns the topics that the source has promoted or failed over later than this cluster did. Marks those whose
+/// last promotion was here, and is now taken back.
+async fn find_takeovers(mirror: &Mirror, topics: &mut [Topic]) -> Result<BTreeSet<TopicId>> {
+    let opposite = opposite::all_notes(mirror).await?;
+    let notes = mirror.journal.known().await;
+    let mut taken_over = BTreeSet::new();
+    for topic in topics.iter_mut().filter(|topic| !topic.is_mirror && !topic.note.is_swapping) {
+        let own = notes.topic(&topic.name, topic.id).unwrap_or_default();
+        let theirs = opposite::note_of(&opposite, &topic.source_name, topic.origin.topic, topic.id);
+        if theirs.is_some_and(|theirs| !theirs.is_returned && theirs.cut_ms > own.cut_ms) {
+            taken_over.insert(topic.id);
+        } else {
+            topic.note.is_resumed = !own.is_returned && (own.is_resumed || !own.cuts.is_empty());
+        }
+    }
+    Ok(taken_over)
 }
 
 /// The controller would refuse the registry's topic only after the others are closed to producers.
@@ -196,7 +226,7 @@ async fn check_registry(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
 /// Refuses the topics that would stop at once. In a swap the source is our mirror, and may still lack records.
 async fn check_histories(
     mirror: &Mirror,
-    survey: &Survey,
+    taken_over: &BTreeSet<TopicId>,
     topics: &[Topic],
     obstacles: &mut Obstacles,
 ) -> Result<Vec<Logs>> {
@@ -207,13 +237,9 @@ async fn check_histories(
     for of_topic in compared.chunk_by(|one, next| one.here.id == next.here.id) {
         let mut diverged =
             of_topic.iter().filter_map(|logs| Some((logs, logs.divergence.as_ref()?)));
-        let Some((Logs { here, there, .. }, why)) = diverged.next() else { continue };
+        let Some((Logs { here, .. }, why)) = diverged.next() else { continue };
         // Only a later promotion or failover at the source proves that the topic here is out of use (MIRROR-21).
-        let own = survey.topics.iter().find(|topic| topic.id == here.id);
-        let theirs = opposite::note_of(mirror, there, here.id).await?;
-        let remedy = if theirs.is_some_and(|theirs| {
-            !theirs.is_returned && theirs.cut_ms > own.map_or(0, |own| own.note.cut_ms)
-        }) {
+        let remedy = if taken_over.contains(&here.id) {
             "the source has taken over, and lacks the last records of this topic. Save those that you \
              need and delete the topic here, and the mirror copies it again; or leave it out with \
              --exclude"
@@ -264,7 +290,6 @@ async fn note_topics(
             let note = PartitionNote { end: *end, source_end: *source_end, ..Default::default() };
             changes.put(PartitionNote::key(here.id, here.index), &note);
         }
-        changes.remove(RIGHTS_ENDED);
     };
     mirror.journal.update(&mut decide).await
 }
@@ -327,7 +352,7 @@ async fn note_positions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
             note.add(&found.here);
             changes.put(key, &note);
         }
-        // A manager may have noted this again before the topics were mirrors.
+        // ACLs and quotas follow again. A manager cannot end them any more, since the topics are mirrors by now.
         changes.remove(RIGHTS_ENDED);
     };
     mirror.journal.update(&mut decide).await

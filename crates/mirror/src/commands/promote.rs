@@ -50,6 +50,7 @@ pub fn promote<'a>(
 pub async fn dry_run(mirror: &Mirror, order: &Order, watched: Duration) -> Result<Readiness> {
     let scope = |name: &str| order.has(name);
     let mut inspection = Inspection::new(mirror, &scope, Goal::Rehearsal, order.is_forced);
+    (order.tell)("Checking the permissions, comparing the logs and watching the source...");
     check_clusters(mirror).await?;
     let first = inspection.look().await?;
     let denied = missing_permissions(mirror, &first, &scope).await?;

@@ -39,8 +39,16 @@ pub async fn rehearse(
             "the source's mirror {name} is not ready for the swap; `promote` would say there"
         );
         let found = patience.until_ready(&mut inspection).await;
-        for finding in found.map_err(|error| error.within(&context))?.findings(Level::Warning) {
+        let found = found.map_err(|error| error.within(&context))?;
+        for finding in found.findings(Level::Warning) {
             order.warn(format_args!("`promote` of the source's mirror {name} will say: {finding}"));
+        }
+        for row in found.readiness.groups.iter().filter(|row| row.state == "moved") {
+            order.warn(format_args!(
+                "group {:?} has committed at the source, and goes on from its offsets there, not from \
+                 those here; if that was only a test, call the swap off and delete the group there",
+                row.group
+            ));
         }
     }
     Ok(())

@@ -29,7 +29,8 @@ pub struct GroupNote {
     pub has_committed: bool,
     /// When all its positions are to be committed again.
     pub renew_ms: i64,
-    /// The offsets that the mirror may have committed, by topic and partition, the newest first.
+    /// The offsets that the mirror may have committed, by topic and partition, the newest first. Once the group has
+    /// committed here, also those that it had at the source then.
     offsets: BTreeMap<String, BTreeMap<i32, Vec<i64>>>,
 }
 
@@ -49,6 +50,15 @@ impl GroupNote {
         self.offsets.keys().any(|topic| is_wanted(topic))
     }
 
+    /// Whether a group that has committed here has since committed another offset at the source.
+    pub fn has_gone_on(&self, key: &TopicPartition, source_offset: i64) -> bool {
+        self.has_committed && self.has_partition(key) && !self.has(key, source_offset)
+    }
+
+    fn has_partition(&self, key: &TopicPartition) -> bool {
+        self.offsets.get(&key.0).is_some_and(|noted| noted.contains_key(&key.1))
+    }
+
     /// Whether a group with these positions here has committed one of them itself.
     ///
     /// A broker that is given one start offset of a share group chooses one for each other partition of the
@@ -58,7 +68,7 @@ impl GroupNote {
             return false;
         }
         let is_side_effect = |key: &TopicPartition| {
-            is_share && self.offsets.get(&key.0).is_some_and(|noted| !noted.contains_key(&key.1))
+            is_share && self.offsets.contains_key(&key.0) && !self.has_partition(key)
         };
         self.has_committed
             || here.iter().any(|(key, at)| !self.has(key, at.offset) && !is_side_effect(key))

@@ -21,6 +21,7 @@ struct Group<'a> {
     standing: Standing,
     /// Whether it has members at the source, or has committed there since the last look.
     is_running: bool,
+    has_members: bool,
 }
 
 impl Inspection<'_> {
@@ -63,6 +64,8 @@ impl Inspection<'_> {
         let read = for_each(&listings, |listing| this.read_group(&groups, listing)).await;
         let times: GroupTimes = mirror.journal.known().await.get(GROUP_TIMES).unwrap_or_default();
         let limits = found.offset_limits();
+        // The last commit of a group that stops within a promotion's quiet time must not make it a running one.
+        let is_early = matches!(self.goal, Goal::Promotion(_)) && found.has(Level::Pending);
         let mut hidden = Vec::new();
         for outcome in read {
             let Some(group) = found.take(outcome) else { continue };
@@ -81,10 +84,15 @@ impl Inspection<'_> {
             self.inspect_skips(found, &group);
             if !group.standing.there.is_empty() {
                 let row = group.row(&limits, is_current, mirror, &times);
-                if group.standing.is_moved() && (group.is_running || row.lag_records > 0) {
-                    warn_of_two_places(found, &group);
-                }
+                inspect_two_places(found, &group, row.lag_records);
                 found.readiness.groups.push(row);
+            }
+            if is_early || (group.has_members && !matches!(self.goal, Goal::Rehearsal)) {
+                self.group_offsets.remove(id);
+                continue;
+            }
+            if group.is_running && matches!(self.goal, Goal::Promotion(_)) {
+                self.committing.insert(id.clone());
             }
             self.group_offsets.insert(id.clone(), group.standing.there);
         }
@@ -109,13 +117,13 @@ impl Inspection<'_> {
     ) -> Result<Group<'a>> {
         let has_members = has_members(&self.mirror.source, listing).await?;
         // The final offsets of a stopped group may still be in an open transaction.
-        let is_final = !has_members && matches!(self.goal, Goal::Promotion(_) | Goal::Groups(_));
+        let is_final = !has_members && !matches!(self.goal, Goal::Following | Goal::CaughtUp);
         let standing = groups.confirmed_standing(listing, is_final).await?;
-        let has_committed = matches!(self.goal, Goal::Rehearsal | Goal::Groups(_))
-            && self.group_offsets.get(&listing.id).is_some_and(|before| {
+        let is_committing = self.committing.contains(&listing.id)
+            || self.group_offsets.get(&listing.id).is_some_and(|before| {
                 before.iter().any(|(key, at)| standing.there.get(key).is_some_and(|now| now != at))
             });
-        Ok(Group { listing, standing, is_running: has_members || has_committed })
+        Ok(Group { listing, standing, is_running: has_members || is_committing, has_members })
     }
 
     /// A trouble of one group stops that group's move, and no promotion.
@@ -128,12 +136,12 @@ impl Inspection<'_> {
     fn inspect_following(&self, found: &mut Inspected, group: &Group<'_>, is_behind: bool) {
         let Standing { there, here, .. } = &group.standing;
         let id = &group.listing.id;
-        let ends = found.partitions.iter().filter(|_| !there.is_empty());
-        let ends = Offsets::from_iter(
-            ends.map(|one| (one.here.key(), one.source_end))
-                .filter(|(key, _)| there.contains_key(key)),
-        );
         let is_promotion = matches!(self.goal, Goal::Promotion(_));
+        // An offset beyond the end of the copy waits for the records, which have a finding of their own.
+        let ends = Offsets::from_iter(there.iter().filter_map(|(key, at)| {
+            let one = found.partition(key).filter(|one| is_promotion || at.offset <= one.end)?;
+            Some((key.clone(), one.source_end))
+        }));
         if group.standing.is_moved() || ends.is_empty() {
             return;
         }
@@ -151,8 +159,7 @@ impl Inspection<'_> {
     fn inspect_skips(&self, found: &mut Inspected, group: &Group<'_>) {
         let Standing { there, here, unstarted, .. } = &group.standing;
         let id = &group.listing.id;
-        if there.is_empty() || (group.standing.is_moved() && !matches!(self.goal, Goal::Groups(_)))
-        {
+        if there.is_empty() || group.standing.has_committed {
             return;
         }
         if let Some((topic, index)) = here.keys().find(|key| !there.contains_key(*key)) {
@@ -163,16 +170,13 @@ impl Inspection<'_> {
                  `millrace groups --delete-offsets`",
             );
         }
-        let mut skipping = None;
-        let mut repeated = 0;
-        for one in &found.partitions {
-            let key = one.here.key();
-            if here.get(&key).is_some_and(|at| at.offset.max(one.source_start) < one.start) {
-                skipping = Some(format!("{} begins at offset {} here", one.here, one.start));
-            }
-            repeated +=
-                if unstarted.contains(&key) { one.source_end - one.source_start } else { 0 };
-        }
+        let skipping = here.iter().find_map(|(key, at)| {
+            let one = found.partition(key)?;
+            (at.offset.max(one.source_start) < one.start)
+                .then(|| format!("{} begins at offset {} here", one.here, one.start))
+        });
+        let repeated = unstarted.iter().filter_map(|key| found.partition(key));
+        let repeated: i64 = repeated.map(|one| one.source_end - one.source_start).sum();
         if let Some(beginning) = skipping {
             found.add(
                 self.level_of_group_trouble(),
@@ -239,7 +243,7 @@ fn inspect_start(found: &mut Inspected, group: &Group<'_>, is_current: bool) {
             format!("group {id} has no committed offsets at the source"),
             "for Kafka Connect, also wait for the group connect-NAME of each sink",
         );
-    } else if there.is_empty() {
+    } else if there.is_empty() && !found.has(Level::Pending) {
         let problem = format!("group {id} has no committed offset in the mirror's topics");
         found.add(Level::Obstacle, problem, "add its topics to the file");
     } else if is_current {
@@ -260,7 +264,20 @@ fn inspect_start(found: &mut Inspected, group: &Group<'_>, is_current: bool) {
     }
 }
 
-fn warn_of_two_places(found: &mut Inspected, group: &Group<'_>) {
+/// Names a group that has run here and has gone on at the source. `lag` is how far the source is ahead.
+fn inspect_two_places(found: &mut Inspected, group: &Group<'_>, lag: i64) {
+    let Standing { there, here, note, .. } = &group.standing;
+    let mut changed = Vec::from_iter(there);
+    changed.retain(|(key, at)| found.partition(key).is_some() && note.has_gone_on(key, at.offset));
+    if !group.standing.is_moved() || (!group.is_running && lag == 0 && changed.is_empty()) {
+        return;
+    }
+    let leads =
+        changed.iter().filter_map(|(key, at)| Some((here.get(*key)?.offset - at.offset).max(0)));
+    let effect = match leads.fold(0, i64::saturating_add) {
+        0 => String::new(),
+        lead => format!(", and would skip {lead} offsets if it went on here"),
+    };
     let remedy = if group.standing.has_committed {
         "stop it in one of the two. If the source is the right place, delete the group here, and its \
          offsets follow again"
@@ -269,7 +286,7 @@ fn warn_of_two_places(found: &mut Inspected, group: &Group<'_>) {
          it has no members here"
     };
     let problem = format!(
-        "group {:?} has run here and no longer follows, but has gone on at the source",
+        "group {:?} has run here and no longer follows, but has gone on at the source{effect}",
         group.listing.id
     );
     found.add(Level::Warning, problem, remedy);

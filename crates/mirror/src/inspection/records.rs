@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Goal, Inspected, Inspection};
 use crate::core::topic_settings::{self, RETENTION};
 use crate::error::Result;
-use crate::limits::{BUSY_MS, CONCURRENCY, LONG_TRANSACTION_MS};
+use crate::limits::{BUSY_MS, CONCURRENCY, HANGING_TRANSACTION_MS, LONG_TRANSACTION_MS};
 use crate::mirror::{Mirror, Topic, partitions_of};
 use crate::side::{Bound, LedPartition, for_each};
 use crate::verify::verify;
@@ -47,8 +47,9 @@ pub struct Watch {
 }
 
 struct Watched {
-    /// The source's end at the first look.
+    /// The source's end and last stable offset at the first look.
     first_end: i64,
+    first_stable: i64,
     /// The source's leader and end at the last look, and since when they are known to be so.
     leader: LedPartition,
     source_end: i64,
@@ -160,9 +161,8 @@ impl Inspection<'_> {
                 note.is_some_and(|note| note.state == State::Following)
             };
             let goal = match self.goal {
-                Goal::CaughtUp | Goal::Rehearsal => {
-                    self.watch.partitions[&one.here.key()].first_end
-                }
+                Goal::CaughtUp => self.watch.partitions[&one.here.key()].first_end,
+                Goal::Rehearsal => self.watch.partitions[&one.here.key()].first_stable,
                 Goal::Groups(_) => one.end,
                 Goal::Following if follows() => one.end,
                 Goal::Following | Goal::Promotion(_) => one.source_end,
@@ -232,42 +232,53 @@ impl Inspection<'_> {
         }
     }
 
-    /// Names the open transactions that keep partitions behind the goal.
+    /// Names the open transactions that keep partitions behind the goal. A rehearsal expects transactions to end
+    /// when their producers stop, so it names only those that have written nothing for long.
     async fn inspect_transactions(&self, found: &mut Inspected, behind: &BTreeSet<usize>) {
         let now_ms = self.mirror.host().clock.wall().get();
-        let held = behind.iter().map(|place| &found.partitions[*place]);
-        let held = held.filter(|one| one.source_stable <= one.end);
-        let held = Vec::from_iter(held.take(CONCURRENCY));
+        let is_rehearsal = self.goal == Goal::Rehearsal;
+        let mut held = Vec::new();
+        for (place, one) in found.partitions.iter().enumerate() {
+            let first_stable = self.watch.partitions[&one.here.key()].first_stable;
+            let is_stuck = is_rehearsal && one.source_stable == first_stable;
+            let is_asked = is_stuck || (behind.contains(&place) && held.len() < CONCURRENCY);
+            if is_asked && one.source_stable <= one.end && one.source_stable < one.source_end {
+                held.push(one);
+            }
+        }
         let client = &self.mirror.source.client;
         let described =
             for_each(&held, |one| client.open_transactions(&one.there.topic, one.there.index));
         // Kafka before 2.8 does not describe producers.
         let oldest = described.await.into_iter().map(|open| open.ok()?.into_iter().next());
-        let mut problems = Vec::new();
+        let mut idle = Vec::new();
         let mut young = Vec::new();
         for (one, open) in held.iter().zip(oldest) {
             match open.filter(|open| now_ms - open.last_write.get() > LONG_TRANSACTION_MS) {
-                Some(open) => problems.push(format!(
-                    "an open transaction at the source holds {} at offset {}; its producer {} last \
-                     wrote at {}, so it may hang",
-                    one.there,
-                    one.source_stable,
-                    open.producer_id,
-                    open.last_write.to_utc()
-                )),
-                None => young.push(&one.there),
+                Some(open) => idle.push((one, open)),
+                None => young.extend((!is_rehearsal).then_some(&one.there)),
             }
         }
-        if !young.is_empty() {
-            problems
-                .push(format!("an open transaction at the source holds {} back", listed(young)));
-        }
-        for problem in problems {
-            found.add(
-                Level::Pending,
-                problem,
-                "transactions must end before their records are copied",
+        let mut findings = Vec::new();
+        if let Some((one, open)) = idle.iter().min_by_key(|(_, open)| open.last_write) {
+            let may_end = is_rehearsal && now_ms - open.last_write.get() < HANGING_TRANSACTION_MS;
+            let problem = format!(
+                "an open transaction at the source holds {} back; in {} its producer {} last wrote at \
+                 {}, so it may hang at offset {}",
+                listed(idle.iter().map(|(one, _)| &one.there)),
+                one.there,
+                open.producer_id,
+                open.last_write.to_utc(),
+                one.source_stable
             );
+            findings.push((if may_end { Level::Warning } else { Level::Pending }, problem));
+        }
+        if !young.is_empty() {
+            let problem = format!("an open transaction at the source holds {} back", listed(young));
+            findings.push((Level::Pending, problem));
+        }
+        for (level, problem) in findings {
+            found.add(level, problem, "transactions must end before their records are copied");
         }
     }
 
@@ -374,6 +385,12 @@ impl Inspection<'_> {
 }
 
 impl Inspected {
+    /// The partition with this name here.
+    pub(super) fn partition(&self, key: &TopicPartition) -> Option<&Partition> {
+        let order = |one: &Partition| (&one.here.topic, one.here.index).cmp(&(&key.0, key.1));
+        Some(&self.partitions[self.partitions.binary_search_by(order).ok()?])
+    }
+
     /// The highest offset that a group can have in each partition here: the source's end in a mirror, and
     /// the cut in a topic that no longer follows. A client may have committed an offset beyond it.
     pub(super) fn offset_limits(&self) -> BTreeMap<TopicPartition, i64> {
@@ -389,6 +406,7 @@ impl Watch {
         for one in partitions {
             let watched = self.partitions.entry(one.here.key()).or_insert_with(|| Watched {
                 first_end: one.source_end,
+                first_stable: one.source_stable,
                 leader: one.there.clone(),
                 source_end: one.source_end,
                 since: now,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millrace_command_support::mirror_notes::{Level, State};
 
 use super::{Goal, Inspected, Inspection, Scope};
+use crate::error::Result;
 use crate::groups::Groups;
 use crate::manager::access;
 use crate::mirror::{Mirror, Topic};
@@ -42,6 +43,7 @@ impl Inspection<'_> {
             }
         }
         drop(notes);
+        found.mirrors.sort_by(|one, other| one.name.cmp(&other.name));
         if !missing.is_empty() {
             let problem =
                 format!("not created here yet, or without all partitions: {}", listed(missing));
@@ -60,7 +62,8 @@ impl Inspection<'_> {
         for part in settings.listed_topics.iter() {
             let there = found.offer.topics.keys().chain(&found.offer.echoes);
             let here = found.survey.topics.iter().map(|topic| &topic.source_name);
-            if there.chain(here).any(|name| part.filter.matches(name))
+            if found.offer.topics.contains_key(&part.text)
+                || there.chain(here).any(|name| part.filter.matches(name))
                 || !is_wanted(&settings.name_here(&part.text))
                 || settings.is_excluded(&part.text)
             {
@@ -93,11 +96,12 @@ impl Inspection<'_> {
         } else if let Some(why) = found.offer.replacement_of(topic).or(stop) {
             found.add_divergence(topic, &why);
         } else if origin.is_none_or(|origin| origin.partitions.len() < topic.partitions as usize) {
-            found.add(
+            found.add_cured_by_copy(
+                topic,
                 Level::Obstacle,
                 format!("the source lacks topic {name} or some of its partitions"),
-                "add the partitions there, leave the topic out with --exclude, or keep this copy \
-                 with `millrace mirror failover`",
+                "this may be the last copy, so keep it with `millrace mirror failover`, or add it to \
+                 the file's exclude; if only partitions are missing, add them there",
             );
         } else if topic.note.is_swapping && found.offer.may_follow(topic) {
             let is_promotion = matches!(self.goal, Goal::Promotion(_) | Goal::Rehearsal);
@@ -113,6 +117,31 @@ impl Inspection<'_> {
         false
     }
 
+    /// Warns if ACLs and quotas will go on following after a promotion, since other topics stay mirrors.
+    pub(super) async fn inspect_access(&self, found: &mut Inspected) -> Result<()> {
+        let mirror = self.mirror;
+        if !matches!(self.goal, Goal::Promotion(_) | Goal::Rehearsal)
+            || !mirror.settings.copies_rights()
+            || access::ended(mirror).await.is_some()
+        {
+            return Ok(());
+        }
+        let mut staying = mirror.survey().await?.topics;
+        staying.retain(|topic| topic.is_copied() && !(self.scope)(&topic.name));
+        if !staying.is_empty() {
+            found.add(
+                Level::Warning,
+                format!(
+                    "ACLs and quotas go on following the source while these topics are mirrors: {}",
+                    listed(staying.iter().map(|topic| &topic.name))
+                ),
+                "what you revoke at the source is revoked here too, so stop the mirror before you close \
+                 the source",
+            );
+        }
+        Ok(())
+    }
+
     /// Completes the remedy of each finding that a new copy would cure. Deleting the topic is advised only
     /// if no group has moved to it, since the deletion would remove that group's offsets (MIRROR-21).
     pub(super) async fn advise_new_copies(&self, found: &mut Inspected) {
@@ -124,8 +153,8 @@ impl Inspection<'_> {
             let advice = match readers.as_ref().map(|readers| readers.get(&topic)) {
                 None => continue,
                 Some(None) => {
-                    "; or delete the topic here, where no group reads it, and the mirror \
-                               copies it again"
+                    ". No group reads the topic here, so you can also delete it here; the \
+                               mirror then copies what the source has"
                         .to_owned()
                 }
                 Some(Some(groups)) => format!(

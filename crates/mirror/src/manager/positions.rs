@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::GroupListing;
+use millrace_client::{GroupListing, TopicPartition};
 use millrace_command_support::mirror_notes::{GROUP_TIMES, GROUPS, GroupTimes, Notes, State};
 use millrace_model::{Offset, Planted, set_of};
 
@@ -31,6 +31,8 @@ struct Round<'a> {
     limits: Offsets,
     /// The topics whose offsets should follow, with or without a limit.
     following: BTreeSet<&'a str>,
+    /// The partitions among the limits that are behind their source.
+    lagging: BTreeSet<TopicPartition>,
     /// The log starts that may follow. One that a missing offset may lie before is taken out.
     starts: Offsets,
     /// The groups that stay behind their progress at the source.
@@ -76,6 +78,9 @@ pub async fn follow(
             // This is from before the positions, and from a fetch of a log that agrees with ours.
             round.starts.insert(key.clone(), note.source_start.min(limit));
             kept.insert(key.clone(), *topic.note.kept_before.get(index as usize).unwrap_or(&0));
+        }
+        if topic.is_mirror && note.state != State::Following {
+            round.lagging.insert(key.clone());
         }
         round.limits.insert(key, limit);
     }
@@ -140,10 +145,15 @@ impl Round<'_> {
         }
         standing.there.iter().any(|(key, at)| {
             let reached = standing.here.get(key).map_or(0, |own| own.offset);
-            match self.limits.get(key) {
-                Some(limit) => standing.is_moved() && reached < at.offset.min(*limit),
-                None => self.following.contains(key.0.as_str()) && reached < at.offset,
-            }
+            let is_following = self.following.contains(key.0.as_str());
+            let reachable = match self.limits.get(key) {
+                Some(limit) if standing.is_moved() => at.offset.min(*limit),
+                // The commit stops at the end of the copy. That counts only if the copy itself is behind.
+                Some(limit) => return at.offset > *limit && self.lagging.contains(key),
+                None if is_following => at.offset,
+                None => return false,
+            };
+            reached < reachable || (is_following && standing.note.has_gone_on(key, at.offset))
         })
     }
 
@@ -221,6 +231,9 @@ fn decide<'a>(
     let mut note = before.clone();
     note.is_moved = is_moved;
     note.has_committed = has_committed;
+    if has_committed && !before.has_committed {
+        note.add(&there);
+    }
     let mut commit = Positions::new();
     if !is_moved {
         if note.renew_ms <= now.get() && !group.is_share() {

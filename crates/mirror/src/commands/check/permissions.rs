@@ -3,7 +3,7 @@
 //! Brokers check a permission before they look for a partition. So a request for a partition that cannot exist
 //! shows the permission and changes nothing, also before its topic exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, GroupListing, NewTopic};
@@ -74,6 +74,7 @@ pub async fn missing_permissions(
     }
     names.extend(found.mirrors.iter().map(|topic| topic.source_name.clone()));
     denials.extend(all(for_each(&names, |name| topic_denials(mirror, name)).await)?.concat());
+    let names = BTreeSet::from_iter(names);
     let groups = Groups::list(mirror, &[]).await?;
     let listings = Vec::from_iter(groups.there.values());
     let checked = for_each(&listings, |group| group_denial(mirror, &groups, group, &names)).await;
@@ -213,11 +214,11 @@ async fn group_denial(
     mirror: &Mirror,
     groups: &Groups<'_>,
     group: &GroupListing,
-    topics: &[String],
+    topics: &BTreeSet<String>,
 ) -> Result<Option<Denial>> {
     let here = &mirror.here;
     let read = groups.standing(group, false).await?.other_topics;
-    if !topics.iter().any(|topic| read.contains(topic)) {
+    if read.is_disjoint(topics) {
         return Ok(None);
     }
     let partitions =

@@ -105,14 +105,16 @@ fn old_offsets(
         let finding = if has_moved {
             Check::Mirror
                 .warning(format!("mirror {name} no longer copies the committed offsets of {groups}, which are {age} old"))
-                .effect("a group that has run in this cluster does not follow the source, and its offsets there are ahead")
+                .effect("a group that has run in this cluster does not follow the source, and it has gone on there")
+                .effect("after a failover, its consumers would repeat or skip records")
                 .step("see where each group runs, and keep its consumers in one cluster", describe(name, commands))
         } else {
             Check::Mirror
                 .warning(format!("the committed offsets that mirror {name} has copied for {groups} are {age} old"))
+                .effect("after a failover, consumers would process the records since then again")
                 .step("see what the mirror waits for", describe(name, commands))
         };
-        Some(finding.effect("after a failover, consumers would process the records since then again"))
+        Some(finding)
     });
     findings.collect()
 }
