@@ -80,7 +80,7 @@ def all_commands_name_all_obstacles(old: Site, new: Site) -> None:
         assert found["is_ready"] and "no longer chooses all-gone" in text, found
         assert [row["topic"] for row in found["busy_topics"]] == ["all-beat"], found
         assert [(row["group"], row["state"]) for row in found["groups"]] == [("all-readers", "runs-at-source")], found
-        assert mirror.topic("all")["status"] == "following"
+        until("the dry run has promoted nothing", lambda: mirror.topic("all")["status"] == "following")
         mirror.refuses("has just received records in all-beat;", "promote", *every, "--quiet-ms", "2000", "--timeout-ms", "1000")
         mirror.refuses("--exclude 'all-baet' matches no topic", "promote", *every, "--exclude", "all-baet")
         assert [row["topic"] for row in mirror.do("promote", *every, "--exclude", "all-beat", *QUIET)["partitions"]] == ["all"]
@@ -244,12 +244,49 @@ def an_early_promotion_is_taken_back(old: Site, new: Site) -> None:
     old.write("early-other", "stranded")
     with member(new, "early", "early-other"):
         for _ in range(2):
-            mirror.do("demote", "--topic", "early-other")
+            assert "takes back the promotion of early-other" in warnings(mirror, "demote", "--topic", "early-other")
+    assert "no longer follow" not in findings(mirror, "describe")[1]
     mirror.do("wait")
     pass_round(old, new, "early")
     mirror.stop()
     assert new.keys("early-other") == ["a", "b", "stranded"] and new.position("early", "early-other")[0] == 2
     assert "User:shop" in new.do("acls --list --topic early")
+
+
+def groups_follow_again_after_a_failover(old: Site, new: Site) -> None:
+    """The first site had been promoted before. One topic is copied again, and the other is demoted without seeing the other site's notes."""
+    every = ("--topic", "cycle.*")
+    old.create("cycle-kept", 1)
+    copied(old, new, "cycle", "a").stop()
+    there = mirror_of(old, new, "cycle", user="admin")
+    there.do("promote", *every, *QUIET)
+    back = mirror_of(new, old, "cycle", user="admin")
+    back.do("demote", *every)
+    back.start()
+    for topic in ("cycle", "cycle-kept"):
+        new.write(topic, "b c")
+        new.position("cycle-" + topic, topic, commit=1)
+    back.do("wait")
+    there.start()
+    new.create("unrelated", 1)
+    new.position("cycle-cycle", "unrelated", commit=0)
+    pass_round(old, new, "cycle")
+    there.stop()
+    back.stop()
+    back.do("failover", "--topic", "cycle|cycle-kept")
+    new.do("topics --delete --topic cycle")
+    for topic in ("cycle", "cycle-kept"):
+        old.position("cycle-" + topic, topic, commit=2)
+    # This user may not describe the notes at the source.
+    old.do("acls --add --deny-principal User:mirror --operation All --topic _mirror-cycle")
+    new.grant("mirror", "Describe", "--transactional-id *")
+    there = mirror_of(old, new, "cycle")
+    for topic in ("cycle", "cycle-kept"):
+        assert "takes back" not in warnings(there, "demote", "--topic", topic)
+    there.start()
+    for topic in ("cycle", "cycle-kept"):
+        until("the offset follows", lambda: new.position("cycle-" + topic, topic)[0] == 2)
+    there.stop()
 
 
 def no_advice_deletes_a_topic_in_use(old: Site, new: Site) -> None:
@@ -344,4 +381,4 @@ def only_needed_settings_are_set(old: Site, new: Site) -> None:
 run_cases([all_commands_name_all_obstacles, check_shows_what_stays_behind, a_share_group_skips_nothing, a_group_follows_until_it_commits,
            no_advice_deletes_a_topic_in_use, topics_of_one_side_are_named, history_is_not_live_traffic, only_needed_settings_are_set,
            a_test_that_ran_ahead_is_named, a_clean_dry_run_is_followed_by_a_promotion, a_source_may_hide_its_settings_and_other_groups,
-           an_early_promotion_is_taken_back])
+           groups_follow_again_after_a_failover, an_early_promotion_is_taken_back])

@@ -81,17 +81,18 @@ impl<'a> Groups<'a> {
             self.read_source(group, is_stable, &mut found).await?;
         }
         let listed = self.here.get(&group.id);
+        let mut has_offsets = false;
         if listed.is_some() || !found.there.is_empty() {
             found.here = match positions(here, listed.unwrap_or(group), &[]).await {
                 // With Describe on the cluster, ListGroups also shows the groups of other teams.
                 Err(error) if is_denied(&error) && found.there.is_empty() => Positions::new(),
                 read => read?,
             };
+            has_offsets = !found.here.is_empty();
             found.here.retain(|key, at| self.topics.contains_key(&key.0) && at.offset >= 0);
         }
-        // A group that was deleted here follows the source again.
-        found.has_committed = (listed.is_some() || !found.here.is_empty())
-            && found.note.shows_commit(&found.here, group.is_share());
+        // A group follows the source again if it was deleted here, or has lost its offsets with its topics.
+        found.has_committed = has_offsets && found.note.shows_commit(&found.here, group.is_share());
         if let Some(listed) = listed {
             found.is_in_use =
                 listed.is_share() != group.is_share() || has_members(here, listed).await?;

@@ -48,8 +48,8 @@ pub struct Inspection<'a> {
     /// The offsets at the source when each group was last read. A group whose offsets change is running,
     /// also if it has no members.
     group_offsets: BTreeMap<String, Positions>,
-    /// The groups that were seen to commit in that way.
-    committing: BTreeSet<String>,
+    /// How often each group was seen to commit in that way.
+    commits_seen: BTreeMap<String, usize>,
     has_looked: bool,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Inspection<'a> {
             is_forced,
             watch: Watch::default(),
             group_offsets: BTreeMap::new(),
-            committing: BTreeSet::new(),
+            commits_seen: BTreeMap::new(),
             has_looked: false,
         }
     }

@@ -79,6 +79,8 @@ pub const FETCH_TIMEOUTS: u32 = 3;
 pub const PAUSE: Duration = Duration::from_millis(50);
 /// The pauses of a command that waits.
 pub const POLLING: Backoff = Backoff::gentle(PAUSE, Duration::from_millis(250));
+/// How long a dry run waits for pending findings to pass, such as those of a change of leader.
+pub const DRY_RUN_GRACE: Duration = Duration::from_secs(5);
 /// How often a command says what it waits for.
 pub const TELL_EVERY: Duration = Duration::from_secs(2);
 /// How long a process that ends tries to hand its partitions over.

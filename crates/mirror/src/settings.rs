@@ -111,7 +111,7 @@ impl Settings {
             times: Times::of(Duration::from_millis(INTERVAL_MS)),
         };
         for (key, value) in given {
-            settings.set(key, value.trim())?;
+            settings.set(key, &value.trim().replace(char::is_whitespace, " "))?;
         }
         let name = &settings.name;
         if TopicName::new(name).is_err() || name.len() > MAX_NAME_BYTES {
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn internal_and_excluded_topics_are_left_out() {
-        let settings = read("exclude = a, b \r\nacls= TRUE \r\n").unwrap();
+        let settings = read("exclude = a,\tb \r\nacls= TRUE \r\n").unwrap();
         let names = ["a", "b", "ab", "_schemas", "__consumer_offsets", "_mirror-x"];
         assert_eq!(
             names.map(|name| settings.has_topic(name)),

@@ -146,11 +146,13 @@ pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
         );
     }
     let rows = groups.iter().map(|one| {
-        vec![one.group.escape_debug().to_string(), cell(one.age_ms.map(|ms| ms / 1_000))]
+        let state = if one.has_moved { "moved" } else { "copied" };
+        let age = cell(one.age_ms.map(|ms| ms / 1_000));
+        vec![one.group.escape_debug().to_string(), state.to_owned(), age]
     });
-    table(output, &["GROUP", "OFFSETS-AGE-SECONDS"], rows.collect());
+    table(output, &["GROUP", "STATE", "OFFSETS-AGE-SECONDS"], rows.collect());
     let mut stuck = Vec::from_iter(groups);
-    stuck.retain(|one| one.is_behind || one.has_moved);
+    stuck.retain(|one| one.is_behind);
     if !stuck.is_empty() {
         eprintln!(
             "WARN: the offsets of these groups had stopped following the source, so they may repeat or \

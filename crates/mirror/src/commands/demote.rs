@@ -17,9 +17,9 @@ use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, RIGHTS_ENDED, TopicNote};
 use crate::limits::NAMES_IN_A_SENTENCE;
 use crate::manager::access;
-use crate::mirror::{Mirror, Offer, Survey, Topic, all, partitions_of};
+use crate::mirror::{Mirror, Offer, Survey, Topic, all, available, partitions_of};
 use crate::opposite;
-use crate::side::{for_each, value_of};
+use crate::side::{Bound, for_each, value_of};
 use crate::verify::{Logs, verify};
 use crate::wording::listed;
 
@@ -51,7 +51,7 @@ pub fn demote<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<
             patience.insist(|| prepare(mirror, order)).await?;
         // The groups and ACLs of these topics follow the source from now on.
         let handed = Vec::from_iter(topics.iter().filter(|topic| !topic.note.is_resumed).cloned());
-        let hands_over = topics.is_empty() || !handed.is_empty();
+        let hands_over = !absent.is_empty() || !handed.is_empty();
         patience.insist(|| check_groups(mirror, &handed)).await?;
         if !order.is_forced {
             Box::pin(swap::rehearse(mirror, order, &offer, &topics)).await?;
@@ -65,7 +65,7 @@ pub fn demote<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
         if hands_over {
-            patience.insist(|| note_positions(mirror, &handed)).await?;
+            patience.insist(|| note_positions(mirror, &handed, &absent)).await?;
         }
         Ok(topics.into_iter().map(|topic| topic.name).chain(absent).collect())
     })
@@ -80,6 +80,14 @@ async fn prepare(mirror: &Mirror, order: &Order) -> Result<Choice> {
     let mut obstacles = Obstacles::default();
     let (mut topics, absent) = choose(mirror, order, &survey, &offer, &mut obstacles).await;
     let taken_over = Box::pin(find_takeovers(mirror, &mut topics)).await?;
+    let resumed = Vec::from_iter(topics.iter().filter(|topic| topic.note.is_resumed));
+    if !resumed.is_empty() {
+        warnings.push(format!(
+            "this takes back the promotion of {}; groups that have moved keep their offsets, and ACLs \
+             and quotas stay as they are",
+            listed(resumed.iter().map(|topic| &topic.name))
+        ));
+    }
     obstacles.take(check_registry(mirror, &topics).await)?;
     let logs = check_histories(mirror, &taken_over, &topics, &mut obstacles).await?;
     for loss in retention::losses(mirror, &topics).await? {
@@ -192,6 +200,9 @@ async fn choose(
 /// last promotion was here, and is now taken back.
 async fn find_takeovers(mirror: &Mirror, topics: &mut [Topic]) -> Result<BTreeSet<TopicId>> {
     let opposite = opposite::all_notes(mirror).await?;
+    let places = available(mirror.places_here(topics));
+    let (ends, error) = mirror.here.offsets(&places, Bound::End).await;
+    error.map_or(Ok(()), Err)?;
     let notes = mirror.journal.known().await;
     let mut taken_over = BTreeSet::new();
     for topic in topics.iter_mut().filter(|topic| !topic.is_mirror && !topic.note.is_swapping) {
@@ -200,7 +211,12 @@ async fn find_takeovers(mirror: &Mirror, topics: &mut [Topic]) -> Result<BTreeSe
         if theirs.is_some_and(|theirs| !theirs.is_returned && theirs.cut_ms > own.cut_ms) {
             taken_over.insert(topic.id);
         } else {
-            topic.note.is_resumed = !own.is_returned && (own.is_resumed || !own.cuts.is_empty());
+            // A source that has records from after our promotion has followed us, even if its notes are hidden.
+            let mut cuts = (0..).zip(&own.cuts);
+            let is_unwritten = !own.cuts.is_empty()
+                && cuts.all(|(index, cut)| ends.get(&(topic.name.clone(), index)) == Some(cut));
+            topic.note.is_resumed =
+                !own.is_returned && (is_unwritten || (own.is_resumed && own.cuts.is_empty()));
         }
     }
     Ok(taken_over)
@@ -336,17 +352,21 @@ async fn check_transactions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
     Ok(())
 }
 
-/// Notes the positions in the topics as the mirror's own, so that the source's replace them.
-async fn note_positions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+/// Notes the positions in the topics as the mirror's own, so that the source's replace them. The groups of the
+/// `absent` topics follow again too.
+async fn note_positions(mirror: &Mirror, topics: &[Topic], absent: &[String]) -> Result<()> {
+    let mut absent = set_of(absent.iter().map(String::as_str));
+    absent.retain(|name| mirror.here.client.cached_topic(name).is_none());
     let groups = Groups::list_here(mirror, topics).await?;
     let listed = Vec::from_iter(groups.here.values());
     let standings = all(for_each(&listed, |group| groups.standing(group, false)).await)?;
     let mut decide = |notes: &Notes, changes: &mut Changes| {
-        for (group, found) in
-            listed.iter().zip(&standings).filter(|(_, found)| !found.here.is_empty())
-        {
+        for (group, found) in listed.iter().zip(&standings) {
             let key = GroupNote::key(&group.id);
             let mut note: GroupNote = notes.get(&key).unwrap_or_default();
+            if found.here.is_empty() && !note.has_topic_among(|name| absent.contains(name)) {
+                continue;
+            }
             note.is_moved = false;
             note.has_committed = false;
             note.add(&found.here);

@@ -10,7 +10,7 @@ use super::order::{self, Cut, Order};
 use crate::error::{Error, Result};
 use crate::inspection::{Goal, Inspected, Inspection, Partition};
 use crate::journal::{Changes, TopicNote};
-use crate::limits::SETTINGS_PER_ROUND;
+use crate::limits::{DRY_RUN_GRACE, SETTINGS_PER_ROUND};
 use crate::manager::topics::copy_settings;
 use crate::mirror::{Mirror, Topic};
 
@@ -46,7 +46,8 @@ pub fn promote<'a>(
 }
 
 /// Runs the checks of a promotion while producers still write, and changes nothing. It watches the source for
-/// `watched`, in which the mirror must copy all that the source had at the start.
+/// `watched`, and a little longer while something is pending. By then the mirror must have copied what the source had
+/// at the start.
 pub async fn dry_run(mirror: &Mirror, order: &Order, watched: Duration) -> Result<Readiness> {
     let scope = |name: &str| order.has(name);
     let mut inspection = Inspection::new(mirror, &scope, Goal::Rehearsal, order.is_forced);
@@ -55,7 +56,14 @@ pub async fn dry_run(mirror: &Mirror, order: &Order, watched: Duration) -> Resul
     let first = inspection.look().await?;
     let denied = missing_permissions(mirror, &first, &scope).await?;
     tokio::time::sleep(watched).await;
+    let deadline = mirror.host().clock.now() + DRY_RUN_GRACE;
     let mut found = inspection.look().await?;
+    while found.verdict().is_err_and(|error| error.is_temporary)
+        && mirror.host().clock.now() < deadline
+    {
+        tokio::time::sleep(DRY_RUN_GRACE / 10).await;
+        found = inspection.look().await?;
+    }
     if found.findings(Level::Warning).count() == found.readiness.findings.len() {
         order.check_chosen(mirror, &found)?;
     }

@@ -21,7 +21,6 @@ struct Group<'a> {
     standing: Standing,
     /// Whether it has members at the source, or has committed there since the last look.
     is_running: bool,
-    has_members: bool,
 }
 
 impl Inspection<'_> {
@@ -64,11 +63,12 @@ impl Inspection<'_> {
         let read = for_each(&listings, |listing| this.read_group(&groups, listing)).await;
         let times: GroupTimes = mirror.journal.known().await.get(GROUP_TIMES).unwrap_or_default();
         let limits = found.offset_limits();
-        // The last commit of a group that stops within a promotion's quiet time must not make it a running one.
         let is_early = matches!(self.goal, Goal::Promotion(_)) && found.has(Level::Pending);
         let mut hidden = Vec::new();
         for outcome in read {
-            let Some(group) = found.take(outcome) else { continue };
+            let Some(mut group) = found.take(outcome) else { continue };
+            let is_committing = self.watch_commits(&group, is_early);
+            group.is_running |= is_committing;
             let id = &group.listing.id;
             if group.standing.is_hidden {
                 hidden.push(id);
@@ -87,14 +87,6 @@ impl Inspection<'_> {
                 inspect_two_places(found, &group, row.lag_records);
                 found.readiness.groups.push(row);
             }
-            if is_early || (group.has_members && !matches!(self.goal, Goal::Rehearsal)) {
-                self.group_offsets.remove(id);
-                continue;
-            }
-            if group.is_running && matches!(self.goal, Goal::Promotion(_)) {
-                self.committing.insert(id.clone());
-            }
-            self.group_offsets.insert(id.clone(), group.standing.there);
         }
         if !hidden.is_empty() {
             found.add(
@@ -119,11 +111,27 @@ impl Inspection<'_> {
         // The final offsets of a stopped group may still be in an open transaction.
         let is_final = !has_members && !matches!(self.goal, Goal::Following | Goal::CaughtUp);
         let standing = groups.confirmed_standing(listing, is_final).await?;
-        let is_committing = self.committing.contains(&listing.id)
-            || self.group_offsets.get(&listing.id).is_some_and(|before| {
-                before.iter().any(|(key, at)| standing.there.get(key).is_some_and(|now| now != at))
-            });
-        Ok(Group { listing, standing, is_running: has_members || is_committing, has_members })
+        Ok(Group { listing, standing, is_running: has_members })
+    }
+
+    /// Whether a group without members commits. `is_early` is true within the quiet time of a promotion.
+    fn watch_commits(&mut self, group: &Group<'_>, is_early: bool) -> bool {
+        let id = &group.listing.id;
+        let there = &group.standing.there;
+        let before = self.group_offsets.remove(id).unwrap_or_default();
+        if !is_early && self.goal != Goal::Following {
+            self.group_offsets.insert(id.clone(), there.clone());
+        }
+        let has_changed =
+            before.iter().any(|(key, at)| there.get(key).is_some_and(|now| now != at));
+        let seen = self.commits_seen.entry(id.clone()).or_default();
+        *seen += usize::from(has_changed && !group.is_running);
+        match self.goal {
+            // One commit may be the last of a job that stops, and a promotion waits for that one.
+            Goal::Promotion(_) => *seen > 1,
+            Goal::Rehearsal => *seen > 0,
+            Goal::Following | Goal::CaughtUp | Goal::Groups(_) => has_changed,
+        }
     }
 
     /// A trouble of one group stops that group's move, and no promotion.

@@ -49,10 +49,16 @@ impl Inspection<'_> {
                 format!("not created here yet, or without all partitions: {}", listed(missing));
             found.add(Level::Pending, problem, "");
         }
-        if !found.mirrors.is_empty()
-            && let Some(sentence) = access::ended(self.mirror).await
+        if let Some(topic) = found.mirrors.iter().find(|topic| !topic.note.is_resumed)
+            && access::have_ended(self.mirror).await
         {
-            found.add(Level::Warning, sentence, "");
+            let remedy = format!(
+                "if the source's are to apply here again, its revocations too, run `millrace mirror \
+                 demote --topic {}`",
+                topic.name
+            );
+            let problem = "ACLs and quotas no longer follow, since all topics had been promoted";
+            found.add(Level::Warning, problem, remedy);
         }
     }
 
@@ -122,7 +128,7 @@ impl Inspection<'_> {
         let mirror = self.mirror;
         if !matches!(self.goal, Goal::Promotion(_) | Goal::Rehearsal)
             || !mirror.settings.copies_rights()
-            || access::ended(mirror).await.is_some()
+            || access::have_ended(mirror).await
         {
             return Ok(());
         }

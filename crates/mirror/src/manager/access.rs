@@ -150,12 +150,10 @@ pub async fn are_following(mirror: &Mirror, survey: &Survey, offer: &Offer) -> R
     Ok(!has_ended && (has_mirror || is_beginning))
 }
 
-/// A sentence, if the file asks for rights that no longer follow.
-pub async fn ended(mirror: &Mirror) -> Option<String> {
+/// Whether the file asks for ACLs or quotas that no longer follow.
+pub async fn have_ended(mirror: &Mirror) -> bool {
     let has_ended = mirror.journal.known().await.get(RIGHTS_ENDED).unwrap_or(false);
-    let sentence = "ACLs and quotas no longer follow, since all topics had been promoted; to take \
-                    the source's again, run `millrace mirror demote` for a topic that is a mirror";
-    (has_ended && mirror.settings.copies_rights()).then(|| sentence.to_owned())
+    has_ended && mirror.settings.copies_rights()
 }
 
 /// Notes ACLs and quotas here as copies, so that their removal follows: those that both clusters have, and

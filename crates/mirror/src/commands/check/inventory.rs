@@ -17,6 +17,8 @@ use crate::settings::is_internal;
 use crate::side::Side;
 use crate::wording::listed;
 
+const BY_HAND: &str = "create those that you need here";
+
 /// What will not move. `None` stands for a figure that a cluster does not tell.
 #[derive(Default, Serialize)]
 pub struct Inventory {
@@ -116,6 +118,9 @@ impl Inventory {
         };
         self.lines.push(("Topics", topics));
         let schemas = match (has_schemas, settings.has_topic(SCHEMAS)) {
+            (true, true) if !settings.prefix.is_empty() => {
+                "_schemas is copied with the prefix, so no registry here serves its schemas"
+            }
             (true, true) => "_schemas is copied; run `millrace schemas adopt` after its promotion",
             (true, false) => {
                 "_schemas is not chosen, so the schemas will be missing; add it to topics, or keep the \
@@ -141,17 +146,21 @@ impl Inventory {
                 .into_keys()
                 .collect())
         };
-        if settings.copies_acls {
+        let is_following = !access::have_ended(mirror).await;
+        if settings.copies_acls && is_following {
             self.lines.push(("ACLs", "all are copied".to_owned()));
         } else {
             let both = [acls(source).await, acls(here).await];
-            self.missing_acls = self.compare("ACLs", both, "acls=true copies them");
+            let can_copy = is_following && settings.prefix.is_empty();
+            let remedy = if can_copy { "acls=true copies them" } else { BY_HAND };
+            self.missing_acls = self.compare("ACLs", both, remedy);
         }
-        if settings.copies_quotas {
+        if settings.copies_quotas && is_following {
             self.lines.push(("Quotas", "all are copied".to_owned()));
         } else {
             let both = [quotas(source).await, quotas(here).await];
-            self.missing_quotas = self.compare("Quotas", both, "quotas=true copies them");
+            let remedy = if is_following { "quotas=true copies them" } else { BY_HAND };
+            self.missing_quotas = self.compare("Quotas", both, remedy);
         }
         let both = [users(source).await, users(here).await];
         self.missing_users =
