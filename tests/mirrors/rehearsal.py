@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """What an operator learns before a cutover, and that copied history is not live traffic. With WORDs, the cases whose names contain one."""
-import itertools, json, os, subprocess, threading, time
+import itertools, json, os, re, subprocess, threading, time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,7 +10,7 @@ from confluent_kafka import TopicPartition  # type: ignore[import-not-found]
 
 from mirror_sites import QUIET, Site, copied, metrics, mirror_of, pass_round, run_cases, send, warnings
 from mirrors import Mirror, consumer_of
-from processes import free_port, left, output_of, until
+from processes import begin, free_port, left, output_of, until
 from single_broker import BINARY
 
 
@@ -105,6 +105,24 @@ def check_shows_what_stays_behind(old: Site, new: Site) -> None:
     said = output_of(*mirror_of(old, new, "stock").line("check"))
     assert "does not tell its size" in said and "at the source lacks Describe on the cluster" in said, said
     assert "stock" not in new.do("topics list")
+
+
+def wait_shows_the_remaining_time(old: Site, new: Site) -> None:
+    old.create("slow", 1)
+    producer = old.producer("slow", batch_num_messages=1)
+    for _ in range(400):
+        producer.produce("slow", bytes(50_000))
+    assert producer.flush(left()) == 0
+    old.do("configs --alter --user mirror --add-config consumer_byte_rate=100000")
+    mirror = mirror_of(old, new, "slow")
+    mirror.start()
+    output = mirror.file.with_suffix(".wait")
+    with open(output, "w") as file:
+        waiting = begin(mirror.line("wait"), stdout=file, stderr=file)
+    until("it prints an estimate", lambda: re.search(r"\d+ % copied, \d+ records to go, about .* left \(slow\)", output.read_text()))
+    old.do("configs --alter --user mirror --delete-config consumer_byte_rate")
+    assert waiting.wait(left()) == 0
+    mirror.stop()
 
 
 def a_source_may_hide_its_settings_and_other_groups(old: Site, new: Site) -> None:
@@ -381,4 +399,4 @@ def only_needed_settings_are_set(old: Site, new: Site) -> None:
 run_cases([all_commands_name_all_obstacles, check_shows_what_stays_behind, a_share_group_skips_nothing, a_group_follows_until_it_commits,
            no_advice_deletes_a_topic_in_use, topics_of_one_side_are_named, history_is_not_live_traffic, only_needed_settings_are_set,
            a_test_that_ran_ahead_is_named, a_clean_dry_run_is_followed_by_a_promotion, a_source_may_hide_its_settings_and_other_groups,
-           groups_follow_again_after_a_failover, an_early_promotion_is_taken_back])
+           wait_shows_the_remaining_time, groups_follow_again_after_a_failover, an_early_promotion_is_taken_back])
