@@ -32,7 +32,7 @@ def bad_input_creates_nothing(old: Site, new: Site) -> None:
     ]:
         for operation in operations.split():
             where = "at the source" if site is old else "in this cluster"
-            assert f"{operation} on {resource.replace('cluster', 'the cluster')}" in mirror.refuses(f"{where} lacks", "run")
+            mirror.refuses(f"{where} lacks {operation} on {resource.replace('cluster', 'the cluster')}", "run")
             site.grant("new", operation, "--" + resource)
     assert mirror.do("check")["topics"] == 1
     assert "bad" not in new.do("topics list") + new.do("groups list")
