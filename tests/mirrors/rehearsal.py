@@ -212,7 +212,7 @@ def a_test_that_ran_ahead_is_named(old: Site, new: Site) -> None:
     old.position("tested", "ahead", commit=2)
     text = findings(mirror, "promote", "--topic", "ahead", "--dry-run", *QUIET)[1]
     assert '"tested" has run here' in text and "would skip 2 offsets" in text and "has-moved" not in text, text
-    assert '"has-moved" has committed at the source' in warnings(mirror_of(new, old, "ahead", user="admin"), "demote", "--topic", "ahead")
+    assert '"has-moved" has run at the source' in warnings(mirror_of(new, old, "ahead", user="admin"), "demote", "--topic", "ahead")
     mirror.stop()
 
 

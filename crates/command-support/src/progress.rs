@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use indicatif::{HumanBytes, HumanDuration};
+pub use indicatif::HumanBytes;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 /// How often the line is drawn while the count stands still.

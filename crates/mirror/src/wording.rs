@@ -1,9 +1,6 @@
-//! Lists and times in sentences.
+//! Lists and percentages in sentences.
 
 use std::fmt::Display;
-use std::time::Duration;
-
-use millrace_command_support::progress::HumanDuration;
 
 use crate::limits::NAMES_IN_A_SENTENCE;
 
@@ -17,11 +14,6 @@ pub fn listed(names: impl IntoIterator<Item: Display>) -> String {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }
-}
-
-/// `4 seconds`, or `2 hours`.
-pub fn span(seconds: i64) -> String {
-    HumanDuration(Duration::from_secs(seconds.try_into().unwrap_or(0))).to_string()
 }
 
 /// How much of `total` is copied if `lag` is not.

@@ -45,7 +45,7 @@ pub async fn rehearse(
         }
         for row in found.readiness.groups.iter().filter(|row| row.state == "moved") {
             order.warn(format_args!(
-                "group {:?} has committed at the source, and goes on from its offsets there, not from \
+                "group {:?} has run at the source, and goes on from its offsets there, not from \
                  those here; if that was only a test, call the swap off and delete the group there",
                 row.group
             ));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millrace_client::TopicPartition;
 use millrace_command_support::mirror_notes::{BusyTopic, Level, State};
+use millrace_command_support::txn_diagnosis::span;
 use millrace_model::{Planted, map_of, set_of};
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::limits::{BUSY_MS, CONCURRENCY, HANGING_TRANSACTION_MS, LONG_TRANSACTI
 use crate::mirror::{Mirror, Topic, partitions_of};
 use crate::side::{Bound, LedPartition, for_each};
 use crate::verify::verify;
-use crate::wording::{listed, percent, span};
+use crate::wording::{listed, percent};
 
 /// Streams deletes the records of these topics once it has read them, in place of a retention.
 const REPARTITION: &str = "-repartition";
@@ -175,11 +176,11 @@ impl Inspection<'_> {
         }
         if !behind.is_empty() {
             let topics = set_of(behind.iter().map(|place| &found.partitions[*place].here.topic));
-            let left = self.watch.time_left(lag, self.mirror.host().clock.now());
+            let left_ms = self.watch.time_left_ms(lag, self.mirror.host().clock.now());
             let problem = format!(
                 "{} % copied, {lag} records to go{} ({})",
                 percent(lag, total),
-                left.map(|seconds| format!(", about {} left", span(seconds))).unwrap_or_default(),
+                left_ms.map(|ms| format!(", about {} left", span(ms))).unwrap_or_default(),
                 listed(topics)
             );
             found.add(Level::Pending, problem, "");
@@ -426,12 +427,12 @@ impl Watch {
         }
     }
 
-    /// The seconds until the lag is gone, at the average rate since it was largest.
-    fn time_left(&mut self, lag: i64, now: Instant) -> Option<i64> {
+    /// The time until the lag is gone, at the average rate since it was largest.
+    fn time_left_ms(&mut self, lag: i64, now: Instant) -> Option<i64> {
         self.first_lag.take_if(|(first, _)| *first < lag);
         let (first, since) = *self.first_lag.get_or_insert((lag, now));
         let copied = first - lag;
         (copied > 0)
-            .then(|| ((now - since).as_secs_f64() * lag as f64 / copied as f64).ceil() as i64)
+            .then(|| ((now - since).as_millis() as f64 * lag as f64 / copied as f64).ceil() as i64)
     }
 }
