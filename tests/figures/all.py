@@ -8,7 +8,7 @@ The figures of the image need Docker, and come from `tests/run image figures`.
 
     --out FOLDER     gets figures.jsonl and tables.md after each figure; by default a new folder in TMPDIR.
                      A further run of the same binary adds to them, and --rounds 0 only prints the tables
-    --rounds 1       after a warm-up, the rounds of a workload follow each other on one cluster. A further run has new ones
+    --rounds 1       after a warm-up, the systems take turns round by round, while the others' clusters are idle
     --systems LIST   of kafka, millrace, millrace-page-cache and kafka-fsync. Without it the first two run,
                      and the third too, except for transactions, starts, handshakes and faults
     --warm-up 900    seconds after which the first warm-up of three brokers begins no further pass.

@@ -11,8 +11,10 @@
     flood-long    flood-1k for five times as long, so that the disk must take what the page cache has taken
     read          2 consumers read --gb / 2 from the beginning, again and again; the page cache has all of it
     producers     records with a batch each: 1,000 and 2,000 a second from 1 producer, 2,000 from 100. Millrace alone
-    partitions    --partitions are created, get 1,000 records/s with a batch each, are left idle and deleted
+    partitions    --partitions are created, get 1,000 and 5,000 records/s with a batch each, are left idle and deleted
     connections   --connections that have asked one question and stay idle
+    read-after-failover
+                  2 consumers read --gb once, after a broker was killed. Its partitions are then led by former followers
     stop, stop-controller, kill, kill-controller
                   the leader of a partition gets SIGSTOP or SIGKILL under 1,000 records/s. The producer gives a
                   request 500 ms and tries again after 20 ms. A record that is lost or read twice fails the workload
@@ -80,6 +82,26 @@ def read(run: Run) -> None:
         run.note("read", {"MB/s": rate, "broker CPU, cores": cost.cores, "broker CPU a MB, µs": cost.cores * 1e6 / rate}, cost)
 
 
+def read_after_failover(run: Run) -> None:
+    cluster, controller = run.cluster, run.cluster.controller()
+    victim = next(node for node in cluster.nodes if node != controller)
+    with cluster.topic() as topic:
+        Bench(cluster, f"{FLOOD} --topic {topic} --warm-up 0 --records {int(run.sizes.gb * 1e9 / 1024)}").result()
+        run.flush()
+        cluster.nodes[victim].end(signal.SIGKILL)
+
+        def has_new_leaders(broker: Node) -> bool:
+            leaders = {partition.leader for partition in broker.metadata(topic)[1].values()}
+            return bool(leaders) and leaders <= set(cluster.nodes) - {victim}
+
+        others = {node: broker for node, broker in cluster.nodes.items() if node != victim}
+        wait("other brokers lead", lambda: all(map(has_new_leaders, others.values())))
+        server = f"127.0.0.1:{cluster.nodes[controller].port}"
+        result = Bench(cluster, f"consume --consumers 2 --topic {topic} --bootstrap-server {server}").result()
+        run.note("read once after a failover", {"MB/s": result["megabytes_per_second"]})
+        cluster.heal()
+
+
 def producers(run: Run) -> None:
     for name, rate, count in (("1 producer", 1000, 1), ("1 producer", 2000, 1), ("100 producers", 2000, 100)):
         paced(f"{rate:,} records/s from {name}", f"produce --throughput {rate} --producers {count} {A_BATCH_EACH}", run)
@@ -133,8 +155,9 @@ def many_partitions(run: Run, count: int) -> None:
     cost = meter.read()
     run.note(f"{name} are created", {"until every broker lists them, s": listed,
                                      "until each has acknowledged a record, s": cost.seconds, "broker CPU, s": cost.brokers}, cost)
-    result, cost = timed_bench(run, f"produce --throughput 1000 {A_BATCH_EACH} --topic {topic}")
-    run.note(f"1,000 records/s over {name}", latency_figures(result, cost), cost)
+    for rate in (1000, 5000):
+        result, cost = timed_bench(run, f"produce --throughput {rate} {A_BATCH_EACH} --topic {topic}")
+        run.note(f"{rate:,} records/s over {name}", latency_figures(result, cost), cost)
     # A time without load would make compilers seem to rest in a warm-up.
     if run.write:
         idle(run, f"{name} without load")
@@ -219,6 +242,7 @@ WORKLOADS = [
     Workload("flood-100b", RECORDS, partial(flood, "flood, 100 B", 100), rehearse_records, WITH_PAGE_CACHE),
     Workload("read", RECORDS, read, rehearse_records, WITH_PAGE_CACHE),
     Workload("flood-long", RECORDS, partial(flood, "long flood, 1 KiB", 1024, length=5), rehearse_records, WITH_PAGE_CACHE),
+    Workload("read-after-failover", RECORDS, read_after_failover, rehearse_records, is_fault=True),
     *(Workload(verb + "-controller" * is_controller, "Failover", partial(failover, how, is_controller),
                rehearse_records, is_fault=True)
       for verb, how in (("stop", signal.SIGSTOP), ("kill", signal.SIGKILL)) for is_controller in (False, True)),

@@ -49,7 +49,7 @@ PYTHON = os.environ.get("MILLRACE_TEST_PYTHON", f"{CACHE}/venv/bin/python")
 
 
 class Swept(Cluster):
-    """Three brokers with a listener for TLS, and one behind a slow link."""
+    """Three brokers in three racks, with a listener for TLS, and one behind a slow link."""
 
     def __init__(self, system: System, folder: str) -> None:
         os.makedirs(folder)
@@ -59,6 +59,7 @@ class Swept(Cluster):
             "ssl.keystore.type": "PEM", "ssl.keystore.location": key,
             "group.consumer.min.heartbeat.interval.ms": 500, "group.consumer.heartbeat.interval.ms": 500,
             "group.share.min.heartbeat.interval.ms": 500, "group.share.heartbeat.interval.ms": 500,
+            "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
             # A new client may take the quota of all samples at once, which would outlast a measurement.
             "quota.window.num": 2}
         self.bootstraps: dict[str, str] = {}
@@ -75,6 +76,9 @@ class Swept(Cluster):
         listeners = [Listener("SSL", secure, secure), distant]
         self.bootstraps |= {listener.name: f"127.0.0.1:{listener.advertised_port}" for listener in listeners}
         return listeners
+
+    def settings_of(self, node: int) -> dict[str, object]:
+        return {"broker.rack": f"rack-{node}"}
 
     def connection(self, listener: str, client: str) -> dict[str, object]:
         """The settings with which a client reaches a listener."""

@@ -10,6 +10,8 @@ from single_broker import TICK, Broker
 
 # The compilers of all JVMs together rest if they take fewer cores than this.
 RESTING_CORES = 0.08
+# PF_KTHREAD in the flags of /proc/PID/stat.
+KERNEL_THREAD_FLAG = 0x200000
 
 
 class NothingDone(Failed):
@@ -21,11 +23,11 @@ class Cost:
     """Seconds of the clock, and seconds of CPU by who took them."""
 
     seconds: float
-    # Without compiling, which a JVM stops doing in the long run.
+    # With the kernel's threads, which write the brokers' files. Without compiling, which a JVM stops doing in the long run.
     brokers: float
     # Of the brokers and of a load program in Java.
     compilers: float
-    # Other programs, the kernel's threads, and what the host of a virtual machine withheld.
+    # Other programs, and what the host of a virtual machine withheld.
     others: float
 
     @property
@@ -45,15 +47,17 @@ class Meter:
         self.pids = [broker.process.pid for broker in brokers]
         self.compiling = {pid: compiler_seconds(pid) for pid in running()}
         self.others = machine_seconds() - own_seconds()
+        self.kernel = kernel_thread_seconds()
         self.brokers = sum(map(process_seconds, self.pids))
         self.began = time.monotonic()
 
     def read(self) -> Cost:
         seconds = time.monotonic() - self.began
         brokers = sum(map(process_seconds, self.pids)) - self.brokers
-        others = machine_seconds() - own_seconds() - self.others
+        kernel = sum(max(now - self.kernel.get(pid, 0), 0) for pid, now in kernel_thread_seconds().items())
+        others = machine_seconds() - own_seconds() - self.others - kernel
         compiling = {pid: compiler_seconds(pid) - self.compiling.get(pid, 0) for pid in running()}
-        return Cost(seconds, brokers - sum(compiling[pid] for pid in self.pids), sum(compiling.values()), others)
+        return Cost(seconds, brokers + kernel - sum(compiling[pid] for pid in self.pids), sum(compiling.values()), others)
 
 
 def warm_up(load: Callable[[], object], most_seconds: float) -> str | None:
@@ -86,6 +90,16 @@ def running() -> list[int]:
 def process_seconds(pid: int) -> float:
     """The CPU of all threads by the process's CPU clock, which is finer than the ticks of /proc."""
     return time.clock_gettime(~pid << 3 | 2)
+
+
+def kernel_thread_seconds() -> dict[int, float]:
+    """The CPU of each thread of the kernel. A container with its own process ids shows none."""
+    seconds = {}
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):
+            if int(stat.read_text().rpartition(")")[2].split()[6]) & KERNEL_THREAD_FLAG:
+                seconds[int(stat.parent.name)] = process_seconds(int(stat.parent.name))
+    return seconds
 
 
 def compiler_seconds(pid: int) -> float:

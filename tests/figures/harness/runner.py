@@ -1,11 +1,11 @@
-"""Runs workloads on each system in turn, one cluster at a time. `all.py` describes the options."""
-import argparse, os, resource, shutil, signal, sys, tempfile, time
+"""Runs workloads on the systems, which take turns round by round. `all.py` describes the options."""
+import argparse, os, resource, shutil, signal, subprocess, sys, tempfile, time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
 from pathlib import Path
 
-from processes import DEADLINE, Failed, Late, end_all, output_of
+from processes import DEADLINE, STARTED, Failed, Late, end_all, output_of
 from single_broker import BINARY, KIT
 
 from .book import Book
@@ -90,6 +90,15 @@ class Turn:
         # How each warm-up of the cluster ended.
         self.warm_ups: dict[Callable[[Run], None], str | None] = {}
         self.has_restarted = False
+        self.processes: list[subprocess.Popen] = []
+
+    def end(self) -> None:
+        """Ends the cluster and its load programs. Those of the other systems go on."""
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        shutil.rmtree(self.folder, ignore_errors=True)
+        self.cluster, self.warm_ups, self.has_restarted, self.processes = None, {}, False, []
 
     def attempt(self, workload: Workload, number: int) -> bool:
         """Measures a workload in the round of this number. If it fails, the table says so."""
@@ -99,8 +108,12 @@ class Turn:
         began = time.time()
         # A warm-up ends with the pass in which its time runs out.
         DEADLINE[0] = began + self.sizes.limit + 2 * self.sizes.warm_up
+        earlier = len(STARTED)
         try:
-            self.measure(workload, write)
+            try:
+                self.measure(workload, write)
+            finally:
+                self.processes += STARTED[earlier:]
             print(f"== {workload.name} on {self.system} took {time.time() - began:.0f} s", file=sys.stderr)
             return True
         # The helpers of tests/support end with SystemExit.
@@ -111,9 +124,7 @@ class Turn:
                 shutil.copy(output, self.book.folder / f"{workload.name}-{self.system}-{output.parent.name}.log")
             # A warm cluster is dear, so it stays if only a command has failed.
             if not (isinstance(error, Failed) and self.cluster and self.cluster.is_whole()):
-                end_all()
-                shutil.rmtree(self.folder, ignore_errors=True)
-                self.cluster, self.warm_ups, self.has_restarted = None, {}, False
+                self.end()
             return False
 
     def measure(self, workload: Workload, write: Callable[..., None]) -> None:
@@ -125,7 +136,7 @@ class Turn:
                 # The first warm-up compiles the code of every request, in each JVM.
                 most_seconds = self.sizes.warm_up / 3 * (1 if self.warm_ups else self.cluster.size)
                 self.warm_ups[rehearse] = warm_up(lambda: rehearse(run.rehearsal()), most_seconds)
-            if outcome := self.warm_ups[rehearse]:
+            if (outcome := self.warm_ups[rehearse]) and SYSTEMS[self.system].product == "kafka":
                 run.remark(f"{workload.name} met JVMs that were cold after a restart" if self.has_restarted else outcome)
         workload.measure(run)
 
@@ -133,8 +144,8 @@ class Turn:
 def turns(workloads: list[Workload], rounds: range) -> list[list[tuple[Workload, int]]]:
     """What each cluster measures: workloads with the numbers of their rounds.
 
-    A JVM takes longer to warm up than a round takes. So where there is a warm-up, the rounds of a workload follow each
-    other on one cluster. Elsewhere each round has its own.
+    A JVM takes longer to warm up than a round takes. So where there is a warm-up, all rounds share one cluster of each
+    system. Elsewhere each round has its own.
     """
     warmed = {workload.cluster for workload in workloads if workload.rehearse}
     by_cluster: dict[object, list[tuple[Workload, int]]] = {}
@@ -144,18 +155,27 @@ def turns(workloads: list[Workload], rounds: range) -> list[list[tuple[Workload,
     return [sorted(steps, key=lambda step: step[0].is_fault) for steps in by_cluster.values()]
 
 
+def take_turns(book: Book, sizes: argparse.Namespace, steps: list[tuple[Workload, int]], systems: list[str]) -> list[bool]:
+    """Measures each step on all systems before the next one, in the opposite order in every second round."""
+    with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
+        all_turns = [Turn(book, sizes, system, f"{folder}/{system}") for system in systems]
+        try:
+            return [turn.attempt(workload, number) for workload, number in steps for turn in all_turns[::1 if number % 2 else -1]
+                    if workload.runs_on(turn.system, sizes.systems)]
+        finally:
+            end_all()
+
+
 def measure_all(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> bool:
     """Returns whether every workload gave its figures."""
     tables = {workload.table for workload in workloads}
     first = 1 + max((entry["round"] for entry in book.entries if entry.get("table") in tables), default=0)
     outcomes = []
-    for steps, system in product(turns(workloads, range(first, first + sizes.rounds)), SYSTEMS):
-        with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
-            turn = Turn(book, sizes, system, folder + "/cluster")
-            try:
-                outcomes += [turn.attempt(workload, number) for workload, number in steps if workload.runs_on(system, sizes.systems)]
-            finally:
-                end_all()
+    for steps in turns(workloads, range(first, first + sizes.rounds)):
+        # Only warm clusters wait beside each other. A JVM that has just started would take CPU from the other system.
+        is_warmed = any(workload.rehearse for workload, _ in steps)
+        for systems in [list(SYSTEMS)] if is_warmed else [[system] for system in SYSTEMS]:
+            outcomes += take_turns(book, sizes, steps, systems)
     return all(outcomes)
 
 

@@ -89,6 +89,7 @@ def catching_up() -> Iterator[Shape]:
     yield Shape("catch-up-partitions", "partitions", consumers=1, partitions=50)
     yield Shape("catch-up-zstd", "consumers", consumers=1, topic={"compression.type": "zstd"})
     yield Shape("catch-up-cold", "consumers", consumers=1, is_cold=True)
+    yield Shape("catch-up-follower", "consumers", consumers=1, consumer={"client.rack": "rack-1"})
     yield Shape("catch-up-tls", "consumers", consumers=1, listener="SSL")
     yield Shape("catch-up-distant", "consumers", consumers=1, listener="DISTANT")
     yield Shape("catch-up-quota", "consumers", consumers=1, consumer={"client.id": LIMITED}, length=4)
