@@ -6,13 +6,15 @@ mod process;
 mod settings;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_data_path::node::Node;
-use millrace_host::Mutex;
 use millrace_host::network::sim::SimNetwork;
+use millrace_host::{Disk, Mutex};
 use millrace_metadata::Image;
+use millrace_storage::inspect;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
@@ -251,11 +253,21 @@ impl Cluster {
         let broker = self.broker(id);
         broker.lose_power();
         if self.damaged != Some(id) {
-            let disk = encryption::decrypted(&self.broker(id).machine.disk);
+            let disk = self.after_replay(id);
             let lost = durable_survives::lost(&*disk, &expected.unwrap_or_default());
             let lost = lost.into_iter().map(|what| format!("broker {id}: {what}"));
             self.findings.extend(lost.collect::<Vec<_>>());
         }
+    }
+
+    /// A copy of a disk that has lost its power, with the journals replayed. The broker's own start does that again.
+    fn after_replay(&mut self, id: i32) -> Arc<dyn Disk> {
+        let disk = encryption::decrypted(&self.broker(id).machine.disk.synced_copy());
+        for directory in self.directories() {
+            let replayed = inspect::replay_journal(disk.clone(), Path::new(directory));
+            replayed.expect("a copy of a disk has no fault");
+        }
+        disk
     }
 
     /// A broker whose disk may be lost: there is one only while all others have everything.

@@ -22,6 +22,7 @@ TOOLS
   if any_wanted schemas serializers; then echo venv python3-venv; fi
   if wanted schemas; then printf '%s\n' 'javac default-jdk-headless' 'mvn maven'; fi
   if wanted serializers; then echo npm npm; fi
+  if wanted power-cuts; then printf '%s\n' 'mkfs.ext4 e2fsprogs' 'mkfs.xfs xfsprogs' 'mkfs.btrfs btrfs-progs' 'venv python3-venv'; fi
   if wanted stores; then echo npm npm; fi
   if wanted_old_kafka; then printf '%s\n' 'java default-jdk-headless' 'mvn maven'; fi
   if wanted matrix; then printf '%s\n' 'java default-jdk-headless' 'javac default-jdk-headless' 'mvn maven' 'npm npm'; fi
@@ -217,7 +218,7 @@ set_up() {
   if wanted schemas; then set_up_jars avro tests/schemas/avro/pom.xml || give_up "Maven must install Apache Avro" schemas; fi
   set_up_python schemas-venv tests/schemas/requirements.txt schemas serializers
   set_up_python console-venv tests/console/requirements.txt console
-  set_up_python venv tests/compat/requirements.txt "${with_clients[@]}" stores
+  set_up_python venv tests/compat/requirements.txt "${with_clients[@]}" stores power-cuts
   set_up_python matrix-venv tests/compat/matrix/drivers/requirements.txt matrix
   set_up_python matrix-old-venv tests/compat/matrix/drivers/requirements-old.txt matrix
   if any_wanted "${with_clients[@]}"; then export MILLRACE_TEST_PYTHON=$cache/venv/bin/python; fi

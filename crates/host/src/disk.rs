@@ -5,6 +5,7 @@
 //! power cut: a write nothing until [`DiskFile::sync_data`]; a create, rename or remove nothing
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
+mod direct;
 pub mod encrypted;
 pub mod paced;
 pub mod sim;
@@ -128,6 +129,11 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Writes all of `bufs`, one after the other, at `offset`.
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()>;
+    /// Like [`DiskFile::write_at`], for many bytes that will hardly be read soon. Where the file system allows
+    /// it, they pass by the page cache, and the call waits for the disk. They still need a sync.
+    fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
+        self.write_at(bufs, offset)
+    }
     /// Whether a write may continue the file. An [`encrypted`] one may refuse that.
     fn takes_appends(&self) -> io::Result<bool> {
         Ok(true)
@@ -146,7 +152,8 @@ pub trait DiskFile: Send + Sync + 'static {
         let _ = (offset, len);
         Ok(())
     }
-    /// A hint to begin writing the dirty pages of a range to the disk. They stay in the cache.
+    /// A hint to begin writing the dirty pages of a range to the disk. They stay in the cache. A length of 0
+    /// means up to the end of the file, here and in [`DiskFile::wait_for_writeback`].
     fn begin_writeback(&self, _offset: u64, _len: u64) {}
     /// Waits while pages of a range are on their way to the disk, where the system tells. That makes nothing
     /// durable. An error is a failed write of the file, which [`DiskFile::sync_data`] of this handle reports too.
@@ -423,6 +430,13 @@ impl<S: SystemCalls> DiskFile for RealFile<S> {
             }
         }
         Ok(())
+    }
+
+    fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
+        match S::reopen_direct(&self.0) {
+            Some(direct) => direct::write(self, &direct, bufs, offset),
+            None => self.write_at(bufs, offset),
+        }
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -29,6 +29,16 @@ planted! {
     AckBeforeSync,
     /// The name of a new segment is not synced before records in it are called durable.
     NamesNotSynced,
+    /// A file of the journal is used again before its segments are synced.
+    JournalFreedBeforeSync,
+    /// A commit that syncs the files of a log leaves out the segment whose batches are in the journal.
+    JournaledSegmentNotSynced,
+    /// A replay writes the journal's entries into a log that was truncated since.
+    ReplayIgnoresKey,
+    /// A replay removes the journal before the segments are synced.
+    ReplayNotSynced,
+    /// An erasure leaves its records in the journal.
+    ErasureKeepsJournal,
     /// A follower acknowledges what it has in memory.
     AckFromMemory,
     /// A follower acknowledges before its leader has answered its join.

@@ -95,6 +95,7 @@ impl Dump<'_> {
         }
         match name.rsplit('.').next().unwrap_or_default() {
             _ if files::name(path) == inspect::MANIFEST => self.log_manifest(path),
+            _ if inspect::JOURNAL_FILES.contains(&files::name(path)) => self.journal(path),
             "replicas" => self.replica_table(path),
             "runs" => self.runs(path),
             "log" => self.log(path),

@@ -21,6 +21,7 @@ use crate::closed_unsynced::ClosedUnsynced;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::journal::Journal;
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
@@ -132,6 +133,7 @@ pub(crate) struct Directory {
     /// One sync of the file system may replace syncs of many files.
     pub(crate) can_sync_all: bool,
     pub(crate) closed_unsynced: Mutex<ClosedUnsynced>,
+    pub(crate) journal: Journal,
     /// The syncs of the file system through `root`.
     pub(crate) file_system_syncs: SyncTurns,
     /// The syncs of the names in `root`.

@@ -6,11 +6,14 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use millrace_host::Disk;
 use millrace_host::encryption::{DirectoryKeys, KEYS_FILES, KeysFileError, MasterKeys};
 
 use crate::error::{IoContext, StorageError};
+use crate::files::Folder;
+use crate::journal::{self, Cache};
 use crate::meta::MetaProperties;
 use crate::names::{LOCK, META_PROPERTIES};
 
@@ -70,13 +73,19 @@ pub fn refusal_without_keys(directory: &Path) -> String {
     )
 }
 
-/// Makes a formatted directory an encrypted one, unless it is. `found` is from [`read_keys`].
+/// Makes a formatted directory an encrypted one, unless it is. `found` is from [`read_keys`]. The caller has the
+/// directory's lock.
 pub fn switch_on(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     directory: &Path,
     master: &MasterKeys,
     found: Option<DirectoryKeys>,
 ) -> Result<DirectoryKeys, StorageError> {
+    if found.is_none() {
+        // The journal has plain records, and their segments take no write once the directory has keys.
+        journal::replay(&Folder::new(disk.clone(), directory.to_owned()), &[], Cache::Doubtful)?;
+    }
+    let disk = &**disk;
     let identity = identity(disk, directory)?;
     let keys = match found {
         Some(keys) if identity.is_encrypted => return Ok(keys),

@@ -14,6 +14,8 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::IndexEntry;
 pub use crate::index::{OffsetEntry, TimeEntry};
+use crate::journal::{self, Cache};
+pub use crate::journal::{JournalEntry, entries as journal_entries};
 use crate::manifest::file::{keys_for, read_bytes};
 use crate::manifest::{Growth, Prefix, SegmentEntry, codec};
 use crate::names;
@@ -31,6 +33,9 @@ pub const MANIFEST: &str = names::MANIFEST;
 
 /// The name of the replica table in a log directory.
 pub const REPLICA_TABLE: &str = names::REPLICA_TABLE;
+
+/// The names of the journal's files in a log directory.
+pub const JOURNAL_FILES: [&str; 2] = names::JOURNAL_FILES;
 
 /// What a manifest says after its last intact edit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +58,8 @@ pub struct ManifestInfo {
     pub erasure: u32,
     /// The batches from this offset on must be fetched again.
     pub unproven_from: Option<Offset>,
+    /// The key of the log's entries in the journal; 0 if none counts.
+    pub journal_key: u64,
     /// The first offset of each leader epoch.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The segments, by rising base.
@@ -144,6 +151,7 @@ pub fn manifest(disk: Arc<dyn Disk>, folder: &Path) -> Result<Option<ManifestInf
         matched: manifest.facts.matched,
         erasure: manifest.facts.erasure,
         unproven_from: manifest.facts.unproven_from,
+        journal_key: manifest.facts.journal_key,
         epochs: manifest.epochs,
         segments: manifest.segments.iter().map(segment_info).collect(),
         invalid_bytes: content.len() as u64 - end.length,
@@ -188,6 +196,12 @@ pub fn reseal_manifest(
     let path = folder.path.join(MANIFEST);
     replace_file(&*folder.disk, &path, frame).doing("writing", &path)?;
     Ok(true)
+}
+
+/// Does with the journal of a stopped node's log directory what a start does: puts its batches into their segments,
+/// and removes it.
+pub fn replay_journal(disk: Arc<dyn Disk>, directory: &Path) -> Result<(), StorageError> {
+    journal::replay(&Folder::new(disk, directory.to_owned()), &[], Cache::Trusted)
 }
 
 /// The replica table with these bytes.

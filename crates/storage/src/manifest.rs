@@ -42,6 +42,9 @@ pub(crate) struct LogFacts {
     pub(crate) erasure: u32,
     /// From this offset on, the batches may not be the ones that this replica wrote. They must be fetched again.
     pub(crate) unproven_from: Option<Offset>,
+    /// The random number that this log's entries in the journal have; 0 if none counts. A log gets a new one before
+    /// it could write other bytes to a position: after a truncation, and after it was opened.
+    pub(crate) journal_key: u64,
 }
 
 /// What a manifest says of one segment.
@@ -153,6 +156,7 @@ impl Manifest {
         self.segments.push((base, SegmentEntry::synced(kept, Growth::Announced)));
         self.epochs.retain(|(_, start)| *start < end);
         self.facts.truncate(base, end);
+        self.facts.journal_key = 0;
     }
 }
 

@@ -18,6 +18,8 @@ pub(crate) const SCRUB: &str = ".millrace-scrub";
 pub(crate) const REPLICA_TABLE: &str = "millrace.replicas";
 /// The replica table while it is rewritten.
 pub(crate) const NEW_REPLICA_TABLE: &str = "millrace.replicas.tmp";
+/// The two files of the journal. A clean shutdown removes them.
+pub(crate) const JOURNAL_FILES: [&str; 2] = ["millrace.journal.0", "millrace.journal.1"];
 /// An operator makes this file in the directory of a partition, to accept that records are missing.
 /// Opening the log removes it.
 pub(crate) const ACCEPT_LOSS: &str = "accept-loss";

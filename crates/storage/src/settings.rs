@@ -268,6 +268,10 @@ pub struct StoreOptions {
     pub tail_budget_bytes: usize,
     /// Bytes of the newest replicated batches that stay in the page cache, for each directory.
     pub followed_cache_bytes: u64,
+    /// Consumers fetch from followers, so large replicated writes go through the page cache too.
+    pub followers_serve_reads: bool,
+    /// `millrace.log.journal.bytes`: the most bytes of a directory's journal; 0 turns it off.
+    pub journal_bytes: u64,
     /// `millrace.key.index.cache.bytes`: memory for the filters of key indexes, for all logs together.
     pub key_cache_bytes: usize,
     /// Files of segments that stay open while they are not used, for all logs together.
@@ -329,6 +333,8 @@ impl StoreOptions {
             second_clock: SecondClock::default(),
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
+            followers_serve_reads: false,
+            journal_bytes: 64 << 20,
             key_cache_bytes: 64 << 20,
             max_open_files: 4096,
             max_dirty_files: millrace_model::limits::MAX_DIRTY_FILES,

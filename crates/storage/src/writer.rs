@@ -4,7 +4,8 @@
 //! A round takes everything that is queued, writes the batches of each segment with one vectored
 //! write, syncs the files, and reports the progress once. Meanwhile the next round gathers, so a
 //! group commit covers more batches when the load is higher. Under a heavy load another thread syncs
-//! a round while the writer writes the next ones; see `syncs`.
+//! a round while the writer writes the next ones; see `syncs`. Small writes to several logs share one
+//! sync of the [journal](crate::journal).
 
 mod close;
 mod commit;

@@ -281,6 +281,23 @@ fn no_accident_to_a_dormant_log_passes_for_a_log_that_never_was() {
     check_accidents(&long_histories(40), Stop::Asleep);
 }
 
+/// The older copy ends exactly where the next segment begins, and shows no clean shutdown.
+#[test]
+fn an_older_copy_of_a_running_store_hides_no_later_segment() {
+    simulate(async {
+        let mut replica = Replica::after(Writer::Own, 0, &[Append, Append, Checkpoint]).await;
+        let older = files_of(&replica.sim);
+        replica.take_all(&[Roll, Append, Checkpoint]).await;
+        let records = replica.view().await.records;
+        let files = laid_over(&replica.stop(Stop::Kill).await, &older);
+        let replica = Replica::with(&files).await;
+        let log = replica.log().await.unwrap();
+        assert!(log.is_unproven());
+        log.accept_unproven();
+        assert_eq!(replica.view().await.records, records);
+    });
+}
+
 #[test]
 fn the_table_of_a_clone_deletes_no_record() {
     for stop in [Stop::Clean, Stop::Asleep, Stop::Kill] {

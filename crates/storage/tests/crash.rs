@@ -12,6 +12,7 @@ use millrace_host::{Host, Random};
 use millrace_model::{BrokerEpoch, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId};
 use millrace_storage::{
     AppendError, Log, LogSettings, OpenFailure, RecoveryReport, Store, StoreEvents, StoreOptions,
+    inspect,
 };
 
 use crate::support::*;
@@ -39,13 +40,14 @@ impl StoreEvents for Watch {
     }
 }
 
-/// Where a log ends after a power cut now that loses all unsynced bytes, read from its files;
+/// Where a log ends after a power cut now that loses all unsynced bytes, read from its files and the journal;
 /// `None` if it has no file.
 pub fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
     let sim = sim.synced_copy();
     let disk = sim.mount();
     let path = format!("/data/t-{index}");
     disk.list(Path::new("/data")).ok()?;
+    inspect::replay_journal(disk.clone(), Path::new("/data")).unwrap();
     let mut end = None;
     for entry in disk.list(Path::new(&path)).ok()? {
         let Some(base) = entry.name.strip_suffix(".log") else {
@@ -186,6 +188,8 @@ impl Run {
         options.default_settings = self.settings();
         options.tail_budget_bytes = 600;
         options.max_open_files = 3;
+        // Each file of the journal takes two frames.
+        options.journal_bytes = 16 << 10;
         options.overlap_bytes = self.overlap_bytes;
         options.retention_check_interval = Duration::from_millis(300);
         options.initial_task_delay = Duration::ZERO;

@@ -168,11 +168,14 @@ async fn a_group_of_appends_shares_its_syncs() {
         logs.push(log);
     }
     pause().await;
-    for (busy, most) in [(1, 1), (3, 3), (12, 1)] {
+    // 1,000 batches are too many for the journal. Its first write also syncs its name.
+    let large = [(1, 1_000, 1), (3, 1_000, 3), (12, 1_000, 1)];
+    let small = [(1, 100, 1), (3, 100, 2), (3, 100, 1), (12, 100, 1)];
+    for (busy, batches, most) in large.into_iter().chain(small) {
         let syncs = sim.syncs();
         let commits = *broker.told.commits.lock().unwrap();
         for log in &logs[..busy] {
-            for seed in 0..100 {
+            for seed in (0..100).cycle().take(batches) {
                 append(log, batch(seed));
             }
         }

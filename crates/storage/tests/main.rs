@@ -17,6 +17,7 @@ mod flipped_bits;
 mod gaps;
 mod handling;
 mod idle_logs;
+mod journal;
 mod kafka;
 mod key_index;
 mod lost_ends;

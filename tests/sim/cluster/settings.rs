@@ -41,6 +41,14 @@ fn parallel_properties(plan: Plan, broker: i32) -> String {
     format!("num.replica.fetchers={lanes}\nmillrace.log.overlap.bytes={overlap_bytes}\n")
 }
 
+/// A run writes little, so most journals are small enough to become full many times.
+fn journal_properties(plan: Plan, broker: i32) -> String {
+    let mut random = StdRng::seed_from_u64(plan.seed ^ u64::from(broker.unsigned_abs()) << 40);
+    let kibibytes =
+        [0, 16, 16, 64, 64, 256, 65_536].choose(&mut random).expect("there are choices");
+    format!("millrace.log.journal.bytes={}\n", kibibytes << 10)
+}
+
 impl Cluster {
     pub(super) fn config(&self, id: i32) -> Config {
         let voters = self.brokers.iter().take(3);
@@ -81,7 +89,7 @@ impl Cluster {
         let erasure = erasure::properties(self.plan);
         let tiers = self.tiers.as_ref().map_or("", |tiers| &tiers.plan.properties);
         let dormancy = dormancy::properties(self.plan, id);
-        let parallel = parallel_properties(self.plan, id);
+        let parallel = parallel_properties(self.plan, id) + &journal_properties(self.plan, id);
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();

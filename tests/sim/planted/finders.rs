@@ -124,6 +124,11 @@ pub fn of(bug: Planted) -> Finder {
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
         CleansUnwritten => Soak(Churn, "a sound broker"),
         CheckpointDuringChange => Soak(Churn, "a recovery point lies behind its log"),
+        JournalFreedBeforeSync
+        | JournaledSegmentNotSynced
+        | ReplayIgnoresKey
+        | ReplayNotSynced
+        | ErasureKeepsJournal => UnitTest("storage/tests/journal.rs"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),
 
         // Tiers and erasure.

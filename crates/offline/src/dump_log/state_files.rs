@@ -26,6 +26,7 @@ impl Dump<'_> {
                 "compactedEndOffset": manifest.compacted_end.get(),
                 "erasure": manifest.erasure,
                 "unprovenFromOffset": manifest.unproven_from.map(Offset::get),
+                "journalKey": hex(manifest.journal_key),
             },
         )?;
         if let Some(matched) = manifest.matched {
@@ -90,6 +91,22 @@ impl Dump<'_> {
             self.line("replica", fields)?;
         }
         self.invalid_end(path, table.invalid_bytes)
+    }
+
+    pub(super) fn journal(&mut self, path: &Path) -> Result<(), Failure> {
+        for entry in inspect::journal_entries(&files::read(path)?.into()) {
+            let fields = object! {
+                "topic": entry.topic,
+                "partition": entry.partition,
+                "run": hex(entry.run),
+                "journalKey": hex(entry.key),
+                "segment": entry.base,
+                "position": entry.position.cast_signed(),
+                "size": (entry.batches.len() as u64).cast_signed(),
+            };
+            self.line("journalEntry", fields)?;
+        }
+        Ok(())
     }
 
     pub(super) fn runs(&mut self, path: &Path) -> Result<(), Failure> {

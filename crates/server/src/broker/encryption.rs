@@ -67,7 +67,7 @@ pub(super) fn open_directories(config: &Config, host: &mut Host) -> Result<Forma
         if formatted.unusable.iter().any(|(unusable, _)| *unusable == path) {
             continue;
         }
-        match switch_on(&*disk, &path, &master)? {
+        match switch_on(&disk, &path, &master)? {
             Ok(keys) => all.push(keys),
             Err(why) if path == config.metadata_log_dir => {
                 return refuse(format!("Cannot encrypt the metadata directory: {why}."));
@@ -85,10 +85,11 @@ pub(super) fn open_directories(config: &Config, host: &mut Host) -> Result<Forma
 
 /// The keys of a formatted directory, or how its disk has failed.
 fn switch_on(
-    disk: &dyn Disk,
+    shared: &Arc<dyn Disk>,
     path: &Path,
     master: &MasterKeys,
 ) -> Result<Result<DirectoryKeys, String>, ConfigError> {
+    let disk = &**shared;
     let _lock = match encryption::lock(disk, path) {
         Err(error @ StorageError::Locked(_)) => return refuse(error.to_string()),
         Err(error) => return Ok(Err(error.to_string())),
@@ -99,7 +100,7 @@ fn switch_on(
         Err(why) => return refuse(encryption::refusal(path, &why)),
         Ok(found) => found,
     };
-    let keys = encryption::switch_on(disk, path, master, found);
+    let keys = encryption::switch_on(shared, path, master, found);
     if let Some(problem) = keys.as_ref().ok().and_then(|keys| follow(disk, keys, master)) {
         tracing::warn!("{problem}");
     }

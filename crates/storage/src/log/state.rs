@@ -17,6 +17,7 @@ use crate::damaged_ranges::DamagedRanges;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
+use crate::journal::JournalUse;
 use crate::log_identity::LogIdentity;
 use crate::manifest::LogFacts;
 use crate::open_files::SegmentNumber;
@@ -134,7 +135,7 @@ pub(crate) struct LogState {
     pub(crate) written_end: Offset,
     /// Everything before this offset was reported as durable.
     pub(crate) durable_end: Offset,
-    /// Everything before this offset survives a power cut.
+    /// Everything before this offset survives a power cut, even without the journal.
     pub(crate) synced_end: Offset,
     pub(crate) high_watermark: Offset,
     /// See [`super::Log::missing_records_end`].
@@ -152,6 +153,7 @@ pub(crate) struct LogState {
     pub(crate) facts: LogFacts,
     /// The next batch needs an announcement, since the log was opened or changed without one.
     pub(crate) must_announce: bool,
+    pub(crate) journal_use: JournalUse,
     /// The log is not whole, and its manifest and row still show that. They stay until the log changes, so that an
     /// operator can put the right files back.
     pub(crate) keeps_evidence: bool,
@@ -328,6 +330,12 @@ impl LogState {
     ) -> Result<&mut Segment, StorageError> {
         let place = self.place_of(files).ok_or(StorageError::Replaced)?;
         Ok(&mut self.segments[place])
+    }
+
+    /// The segment whose last batches may be durable in the journal only.
+    pub(crate) fn journaled_segment(&self) -> Option<Arc<SegmentFiles>> {
+        let may_have = self.journal_use == JournalUse::Keyed && self.synced_end < self.written_end;
+        may_have.then(|| self.segments[self.floor(self.written_end.plus(-1))].files.clone())
     }
 
     /// The segments from the one with the log start on.

@@ -91,9 +91,8 @@ impl LogLoader<'_> {
                 break;
             }
         }
-        if clean && survey.mismatch.is_none() {
-            // Only a crash explains batches that the manifest does not know. Here a file was put back.
-            survey.mismatch = self.continuation(&survey, expected.epochs.last())?;
+        if survey.mismatch.is_none() {
+            survey.mismatch = self.continuation(&survey, manifest, clean)?;
         }
         let has_only_deleted = survey.segments.last().is_none_or(|last| last.batches.end < start);
         if has_only_deleted && survey.mismatch.is_none() {
@@ -103,16 +102,25 @@ impl LogLoader<'_> {
         Ok(survey)
     }
 
-    /// The base of the segment file in which a valid batch continues the surveyed log, which ends in `epoch`.
+    /// The base of the segment file in which a valid batch continues the surveyed log, unless a crash explains that
+    /// batch. The manifest is then older than the files.
     fn continuation(
         &self,
         survey: &Survey,
-        epoch: LeaderEpoch,
+        manifest: &Manifest,
+        clean: bool,
     ) -> Result<Option<Offset>, StorageError> {
         let Some(last) = survey.segments.last() else { return Ok(None) };
-        let has_surplus = survey.surplus.last().is_some_and(|(base, _)| *base == last.base);
-        let has_next =
-            last.size > 0 && self.names.contains(&names::file(survey.end, FileKind::Log));
+        let epoch = Epochs::of(&manifest.epochs).last();
+        let has_surplus =
+            clean && survey.surplus.last().is_some_and(|(base, _)| *base == last.base);
+        // The writer lists a segment durably before it writes to it. Only a truncation that a crash has interrupted
+        // leaves one that is not listed.
+        let is_unexplained =
+            last.entry.growth != Growth::Announced && manifest.segment(survey.end).is_none();
+        let has_next = last.size > 0
+            && (clean || is_unexplained)
+            && self.names.contains(&names::file(survey.end, FileKind::Log));
         let places =
             [has_surplus.then_some((last.base, last.size)), has_next.then_some((survey.end, 0))];
         for (base, position) in places.into_iter().flatten() {

@@ -62,6 +62,8 @@ struct StoredFacts {
     erasure: u32,
     #[prost(int64, optional, tag = "9")]
     unproven_from: Option<i64>,
+    #[prost(fixed64, tag = "10")]
+    journal_key: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -224,6 +226,7 @@ impl StoredFacts {
             matched_last_epoch: facts.matched.map_or(0, |matched| matched.last_epoch.get()),
             erasure: facts.erasure,
             unproven_from: facts.unproven_from.map(Offset::get),
+            journal_key: facts.journal_key,
         }
     }
 
@@ -240,6 +243,7 @@ impl StoredFacts {
             }),
             erasure: self.erasure,
             unproven_from: self.unproven_from.map(Offset),
+            journal_key: self.journal_key,
         }
     }
 }

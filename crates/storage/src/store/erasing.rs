@@ -97,7 +97,8 @@ impl Store {
         erased
     }
 
-    /// Removes the deleted and the stray folders of these topics from all working directories, durably.
+    /// Removes the deleted and the stray folders of these topics from all working directories, and empties the
+    /// journals, durably.
     ///
     /// A stray folder stays if the caller `keeps` it in its directory.
     ///
@@ -114,7 +115,12 @@ impl Store {
         let removing = self.0.blocking(move |store| {
             store.working_directories().try_for_each(|directory| {
                 store.remove_copies_in(directory, &topics, &keeps)?;
-                directory.sync_names().inspect_err(|error| directory.fail_if_broken(error))
+                let mut emptied = Ok(());
+                if !Planted::ErasureKeepsJournal.is_here() {
+                    emptied = directory.journal.empty(directory);
+                }
+                let synced = emptied.and_then(|()| directory.sync_names());
+                synced.inspect_err(|error| directory.fail_if_broken(error))
             })
         });
         removing.await

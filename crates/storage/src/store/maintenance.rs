@@ -249,6 +249,10 @@ impl StoreInner {
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
+            if work.recovery_points {
+                let emptied = directory.journal.empty_if_quiet(directory);
+                emptied.unwrap_or_else(|error| directory.fail_if_broken(&error));
+            }
             match checkpoints::write(directory, &duties).and_then(|()| directory.shrink_table()) {
                 // The store was closed meanwhile, or the directory has failed.
                 Ok(()) | Err(StorageError::Offline(_)) => continue,

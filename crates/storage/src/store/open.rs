@@ -23,6 +23,7 @@ use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
+use crate::journal::{self, Cache, Journal};
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::legacy;
@@ -179,7 +180,11 @@ impl Opening {
                 }
             }
         }
-        let matched = context.host.tasks.blocking(move || matching::awake_folders(locked)).await;
+        let prepare = move || {
+            replay_journals(&locked);
+            matching::awake_folders(locked)
+        };
+        let matched = context.host.tasks.blocking(prepare).await;
         // Directories are usually on separate disks, so they are recovered at once.
         let recover = |awake| context.host.tasks.spawn(recovery::all(awake));
         for recovered in Vec::from_iter(matched.into_iter().map(recover)) {
@@ -272,12 +277,16 @@ fn lock_directory(
     let maybe_unsynced = has_failed && stop.is_none();
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays)?;
+    let can_sync_all = root.syncfs_reports_errors();
+    // An encrypted segment takes no appends from a later process, so a replay could not write to it.
+    let can_journal = can_sync_all && disk.keys_of(path).is_none();
     let directory = Directory {
+        journal: Journal::new(if can_journal { context.options.journal_bytes } else { 0 }),
         context,
         path: path.to_owned(),
         id,
         maybe_unsynced,
-        can_sync_all: root.syncfs_reports_errors(),
+        can_sync_all,
         closed_unsynced: Default::default(),
         file_system_syncs: Default::default(),
         name_syncs: Default::default(),
@@ -311,6 +320,18 @@ fn lock_directory(
         strays,
     };
     Ok(LockedDirectory { directory: Arc::new(directory), stop, listing })
+}
+
+/// Replays the journals that a crash has left. A directory that cannot do so goes offline, and keeps its journal.
+fn replay_journals(locked: &[LockedDirectory]) {
+    let directories = || locked.iter().map(|found| &found.directory);
+    let roots = Vec::from_iter(directories().map(|one| one.context.folder(&one.path)));
+    for (directory, root) in directories().zip(&roots) {
+        let cache = if directory.maybe_unsynced { Cache::Doubtful } else { Cache::Trusted };
+        if let Err(error) = journal::replay(root, &roots, cache) {
+            directory.fail(format!("replaying the journal: {error}"));
+        }
+    }
 }
 
 /// Lists the folders of a log directory, and removes those that are deleted or incomplete.

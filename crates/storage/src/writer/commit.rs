@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, Planted};
 
@@ -13,10 +12,11 @@ use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::writeback::Treatment;
 use super::{Evictable, Writer, dirty_keys, manifest_key};
 use crate::checkpoints;
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
+use crate::journal::{self, JournalUse, JournalWrites};
 use crate::log::key_indexer::completes_run;
-use crate::log::{Log, PendingWork, PendingWrite};
+use crate::log::{Log, LogState, PendingWork, PendingWrite};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
 
@@ -34,6 +34,18 @@ const COMMITTED_TAIL_PARTS: usize = 8;
 /// Bytes of committed batches that may stay in any case, if the budget allows it.
 const LEAST_COMMITTED_TAIL_BYTES: usize = 16 << 20;
 
+/// From this size on, a follower's write passes by the page cache. A smaller one would cost more CPU that way.
+const LEAST_UNCACHED_BYTES: u64 = 64 << 10;
+
+/// How a round makes the batches of a log durable.
+struct Plan {
+    durability: Durability,
+    /// The key of the log, if the journal may take the batches.
+    journal_key: Option<u64>,
+    /// A segment with earlier batches in the journal. A sync of the log's files must cover that too.
+    journaled_segment: Option<Arc<SegmentFiles>>,
+}
+
 /// What a round wrote for one log.
 struct WrittenLog {
     log: Arc<Log>,
@@ -49,16 +61,41 @@ impl Evictable {
     }
 }
 
-/// Takes the pending work of a log, with the durability that applies to it.
-fn take_work(log: &Log) -> (PendingWork, Durability) {
+/// Takes the pending work of a log, and decides how it becomes durable.
+fn take_work(log: &Log, uses_journal: bool) -> (PendingWork, Plan) {
     let mut state = log.state();
     log.note_change();
-    let work = std::mem::take(&mut state.pending);
+    let mut work = std::mem::take(&mut state.pending);
+    let durability = state.settings.durability;
+    if uses_journal && durability == Durability::Fsync && needs_journal_key(&state, &work) {
+        state.facts.journal_key = log.context.host.random.u64().max(1);
+        state.journal_use = JournalUse::Keyed;
+        work.needs_edit = true;
+    }
     if work.needs_edit {
         // Under the same lock, so that an announcement ends exactly where the batches of this commit do.
         state.announce();
     }
-    (work, state.settings.durability)
+    // The journal has only batches. So it takes none that need an edit, a new file, or a synced log.
+    let fits_journal = state.journal_use == JournalUse::Keyed
+        && durability == Durability::Fsync
+        && (1..journal::MAX_LOG_BYTES).contains(&work.bytes())
+        && !work.needs_edit
+        && !state.unsynced_dir_entries
+        && work.waiters.is_empty();
+    let journal_key = fits_journal.then_some(state.facts.journal_key);
+    let journaled_segment = if fits_journal { None } else { state.journaled_segment() };
+    (work, Plan { durability, journal_key, journaled_segment })
+}
+
+/// A new key cancels the log's entries in the journal, so the log gets one only while all its batches are synced.
+fn needs_journal_key(state: &LogState, work: &PendingWork) -> bool {
+    let is_wanted = match state.journal_use {
+        JournalUse::Unwritten => work.needs_edit,
+        JournalUse::Unkeyed => true,
+        JournalUse::Keyed => false,
+    };
+    is_wanted && !work.chunks.is_empty() && state.synced_end == state.written_end
 }
 
 /// Returns the work to the log, before what was queued meanwhile. It is written when there is
@@ -92,14 +129,14 @@ impl Writer {
         let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
-            let (mut work, durability) = take_work(&log);
+            let (mut work, plan) = take_work(&log, self.directory.journal.is_used());
             if let Err(error) = self.directory.check_online() {
                 work.answer(&Err(error));
                 continue;
             }
-            match self.write(&log, &work, durability) {
+            match self.write(&log, &work, &plan) {
                 Ok(()) => {
-                    written.push(self.note_written(log, work, durability, &mut round));
+                    written.push(self.note_written(log, work, &plan, &mut round));
                     if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
                         // A round over many logs must not keep too many files open.
                         let closed = self.close_dirty_files(dirty_before);
@@ -189,33 +226,17 @@ impl Writer {
         &mut self,
         log: &Arc<Log>,
         work: &PendingWork,
-        durability: Durability,
+        plan: &Plan,
     ) -> Result<(), StorageError> {
+        if !Planted::JournaledSegmentNotSynced.is_here() {
+            self.mark_dirty(log, plan.journaled_segment.as_deref())?;
+        }
         if work.needs_edit {
-            let edited = log.with_manifest(
-                |state| Ok(log.manifest_of(state)),
-                |file, folder, wanted| Ok(file.edit(folder, wanted)?.zip(Some(file.rewrites))),
-            );
-            if let Some((file, rewrites)) = edited? {
-                self.dirty.entry(manifest_key(log, rewrites)).or_insert(file.handle);
-            }
+            self.edit_manifest(log, !work.closing.is_empty())?;
         }
         for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
-            let PendingWrite { ref segment, position, .. } = run[0];
-            let base = segment.base;
-            let file = self.segment_file(log, segment, position)?;
-            let buffers: Vec<Bytes> = run.iter().map(|chunk| chunk.bytes.clone()).collect();
-            let path = || segment.path(FileKind::Log);
-            self.dirty.insert((log.number, base), file.clone());
-            let written = file.write_at(&buffers, position);
-            written.map_err(|error| StorageError::io("writing", &path(), error))?;
-            let last = &run[run.len() - 1];
-            let is_paced = durability == Durability::PageCache;
-            let treatment = Treatment { is_paced, is_released: last.followed };
-            let end = last.position_after();
-            self.writeback.written((log.number, base), &file, position, end, treatment);
+            self.write_run(log, run, plan.durability)?;
         }
-
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;
@@ -228,6 +249,64 @@ impl Writer {
             let last_epoch = log.state().epoch_before(*offset);
             let content = log.tag_snapshot(content.clone(), *offset, last_epoch);
             log.folder().write(&names::file(*offset, FileKind::Snapshot), content)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the edit that a round needs. The edit for a new segment is synced at once. So no crash leaves a
+    /// segment that the manifest lacks, and a start that finds one knows that the manifest is an older copy.
+    fn edit_manifest(&mut self, log: &Log, has_rolled: bool) -> Result<(), StorageError> {
+        let edited = log.with_manifest(
+            |state| Ok(log.manifest_of(state)),
+            |file, folder, wanted| Ok(file.edit(folder, wanted)?.zip(Some(file.rewrites))),
+        );
+        let Some((file, rewrites)) = edited? else { return Ok(()) };
+        if has_rolled {
+            return file.sync().map_err(|error| Writer::fatal(error, log));
+        }
+        self.dirty.entry(manifest_key(log, rewrites)).or_insert(file.handle);
+        Ok(())
+    }
+
+    /// Writes batches that follow each other in one segment.
+    fn write_run(
+        &mut self,
+        log: &Log,
+        run: &[PendingWrite],
+        durability: Durability,
+    ) -> Result<(), StorageError> {
+        let PendingWrite { ref segment, position, .. } = run[0];
+        let key = (log.number, segment.base);
+        let file = self.segment_file(log, segment, position)?;
+        self.dirty.insert(key, file.clone());
+        let buffers = Vec::from_iter(run.iter().map(|chunk| chunk.bytes.clone()));
+        let failed = |error| StorageError::io("writing", &segment.path(FileKind::Log), error);
+        let last = &run[run.len() - 1];
+        let end = last.position_after();
+        let is_paced = durability == Durability::PageCache;
+        // Nobody reads these bytes soon, and their acknowledgement waits for the disk anyway.
+        let needs_no_cache =
+            last.followed && !is_paced && !self.context.options.followers_serve_reads;
+        if needs_no_cache && end - position >= LEAST_UNCACHED_BYTES {
+            return file.write_uncached(&buffers, position).map_err(failed);
+        }
+        file.write_at(&buffers, position).map_err(failed)?;
+        let treatment = Treatment { is_paced, is_released: last.followed };
+        self.writeback.written(key, &file, position, end, treatment);
+        Ok(())
+    }
+
+    /// Has the next sync of the log's files cover this segment. Reads and starts find a file that is missing.
+    pub(super) fn mark_dirty(
+        &mut self,
+        log: &Log,
+        segment: Option<&SegmentFiles>,
+    ) -> Result<(), StorageError> {
+        let Some(segment) = segment.filter(|segment| segment.check().is_ok()) else {
+            return Ok(());
+        };
+        if let Some(file) = segment.open(FileKind::Log).if_exists()? {
+            self.dirty.entry((log.number, segment.base)).or_insert(file);
         }
         Ok(())
     }
@@ -275,9 +354,11 @@ impl Writer {
         &self,
         log: Arc<Log>,
         work: PendingWork,
-        durability: Durability,
+        plan: &Plan,
         round: &mut Unsynced,
     ) -> WrittenLog {
+        let durability = plan.durability;
+        let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
         let bytes = work.bytes();
         self.directory.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let mut state = log.state();
@@ -306,11 +387,15 @@ impl Writer {
         if durability == Durability::PageCache {
             state.durable_end = end;
         }
+        if durability == Durability::PageCache || state.journal_use == JournalUse::Unwritten {
+            state.journal_use = JournalUse::Unkeyed;
+        }
         if durability == Durability::Fsync || !work.waiters.is_empty() {
             let unsynced = UnsyncedLog {
                 log: log.clone(),
                 end,
                 moves_durable_end: durability == Durability::Fsync,
+                journal: plan.journal_key.map(|key| JournalWrites { key, chunks: work.chunks }),
                 waiters: work.waiters,
                 since: work.since,
                 // Taken now: the next round may make a name that this one's sync does not cover.
@@ -331,7 +416,6 @@ impl Writer {
                 Err(error) => self.directory.fail(error),
             }
         }
-        let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
         WrittenLog { log, end, durability, followed }
     }
 

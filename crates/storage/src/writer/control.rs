@@ -15,6 +15,7 @@ use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
 use crate::index::{self, OffsetEntry, TimeEntry, TimeSummary};
+use crate::journal::JournalUse;
 use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::manifest::{self, BatchSummary, Growth, LogFacts, Manifest, Prefix, SegmentEntry};
@@ -227,6 +228,8 @@ impl Writer {
     /// Syncs all files of a log.
     fn sync_log(&mut self, log: &Log) -> Result<(), StorageError> {
         self.directory.sync_closed_files(log.number)?;
+        let journaled = log.state().journaled_segment();
+        self.mark_dirty(log, journaled.as_deref())?;
         let own = dirty_keys(log);
         for (_, file) in self.dirty.extract_if(own, |_, _| true) {
             file.sync_data().doing("syncing", &log.path())?;
@@ -490,6 +493,8 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.synced_end = end;
     let base = state.active().base;
     state.facts.truncate(base, end);
+    state.facts.journal_key = 0;
+    state.journal_use = JournalUse::Unwritten;
     state.must_announce = true;
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::checkpoints;
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
+use crate::journal::{JournalWrites, Journaled};
 use crate::log::{Log, MAX_QUEUED_BYTES, Waiter};
 
 /// From this number of files on, one sync of the file system replaces a sync of each file. Each
@@ -25,6 +26,10 @@ use crate::log::{Log, MAX_QUEUED_BYTES, Waiter};
 /// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
 /// gave twice the commits of 8, and 2 gave no more than 4.
 pub(super) const SYNC_ALL_FROM: usize = 4;
+
+/// A sync of the file system also writes the segments whose batches are in the journal. So many of those take as
+/// long as one further sync of a file.
+const JOURNALED_LOGS_FOR_A_SYNC: usize = 8;
 
 /// Open files with unsynced bytes, by the number of their log and their base. A manifest has a negative one.
 pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
@@ -36,6 +41,8 @@ pub(super) struct UnsyncedLog {
     pub(super) end: Offset,
     /// The sync moves the durable end, so it is reported.
     pub(super) moves_durable_end: bool,
+    /// The written batches, if the journal may take them in place of a sync of the segment.
+    pub(super) journal: Option<JournalWrites>,
     pub(super) waiters: Vec<Waiter>,
     /// When the first of its batches was queued.
     pub(super) since: Option<Instant>,
@@ -70,6 +77,8 @@ struct SharedSyncs {
     turn: Mutex<()>,
     /// The bytes of the group commit that is under way.
     syncing_bytes: AtomicUsize,
+    /// Runs the checkpoints of the journal, if the directory uses one.
+    checkpointer: Option<Worker<()>>,
 }
 
 impl Syncs {
@@ -77,6 +86,7 @@ impl Syncs {
         let host = directory.context.host.clone();
         let overlap_bytes = directory.context.options.overlap_bytes;
         let shared = Arc::new(SharedSyncs {
+            checkpointer: directory.journal.is_used().then(|| start_checkpointer(&directory)),
             directory,
             waiting: Mutex::default(),
             turn: Mutex::default(),
@@ -128,6 +138,17 @@ impl Syncs {
     }
 }
 
+fn start_checkpointer(directory: &Arc<Directory>) -> Worker<()> {
+    let host = &directory.context.host;
+    // A strong reference would keep the directory locked for longer than its writer does.
+    let directory = Arc::downgrade(directory);
+    host.essential_worker(&host.tasks, "log-journal", move |_: Vec<()>| {
+        if let Some(directory) = directory.upgrade() {
+            directory.fail_on_error(directory.journal.checkpoint(&directory));
+        }
+    })
+}
+
 impl SharedSyncs {
     /// Waits for the group commit that is under way. Then syncs and reports what is left.
     fn commit(&self) {
@@ -137,7 +158,11 @@ impl SharedSyncs {
         self.directory.has_unsynced_rounds.store(false, Ordering::Relaxed);
         drop(waiting);
         self.syncing_bytes.store(unsynced.bytes, Ordering::Relaxed);
-        self.directory.fail_on_error(unsynced.sync(&self.directory));
+        let journaled = unsynced.write_journal(&self.directory);
+        if let (Ok(Journaled::AndSwitched), Some(checkpointer)) = (&journaled, &self.checkpointer) {
+            checkpointer.submit(());
+        }
+        self.directory.fail_on_error(journaled.and_then(|_| unsynced.sync(&self.directory)));
         self.syncing_bytes.store(0, Ordering::Relaxed);
         unsynced.report(&self.directory);
     }
@@ -148,6 +173,10 @@ impl UnsyncedLog {
     fn add(&mut self, later: UnsyncedLog) {
         self.end = later.end;
         self.moves_durable_end |= later.moves_durable_end;
+        self.journal = self.journal.take().zip(later.journal).map(|(mut writes, more)| {
+            writes.chunks.extend(more.chunks);
+            writes
+        });
         self.waiters.extend(later.waiters);
         self.since = self.since.or(later.since);
         self.unsynced_dir_entries |= later.unsynced_dir_entries;
@@ -156,12 +185,35 @@ impl UnsyncedLog {
 }
 
 impl Unsynced {
-    /// Whether one sync of the file system replaces those of the files and folders.
+    /// Whether one sync of the file system replaces those of the files and folders that the journal cannot take.
     pub(super) fn syncs_all(&self, directory: &Directory) -> bool {
+        let files = self.files.keys().filter(|(log, _)| !self.is_for_journal(*log)).count();
         let folders = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries).count();
+        let from = SYNC_ALL_FROM + directory.journal.unsynced_logs() / JOURNALED_LOGS_FOR_A_SYNC;
         let closed = directory.closed_unsynced.lock();
-        (self.files.len() + folders >= SYNC_ALL_FROM && directory.can_sync_all)
-            || self.logs.keys().any(|log| closed.contains(*log))
+        (files + folders >= from && directory.can_sync_all)
+            || self.logs.keys().any(|log| closed.contains(*log) && !self.is_for_journal(*log))
+    }
+
+    fn is_for_journal(&self, log: u64) -> bool {
+        self.logs.get(&log).is_some_and(|unsynced| unsynced.journal.is_some())
+    }
+
+    /// Writes the journal if that saves a sync. Afterwards only the logs that it has taken have journal writes.
+    fn write_journal(&mut self, directory: &Directory) -> Result<Journaled, StorageError> {
+        let candidates = self.logs.values();
+        let writes = candidates.filter_map(|one| Some((&one.log, one.journal.as_ref()?)));
+        let writes = Vec::from_iter(writes);
+        let mut saves_sync = writes.len() > 1 && !self.syncs_all(directory);
+        saves_sync &= !Planted::AckBeforeSync.is_here();
+        let journaled = match saves_sync && !directory.is_offline() {
+            true => directory.journal.write(directory, &writes)?,
+            false => Journaled::No,
+        };
+        if journaled == Journaled::No {
+            self.logs.values_mut().for_each(|unsynced| unsynced.journal = None);
+        }
+        Ok(journaled)
     }
 
     fn is_empty(&self) -> bool {
@@ -207,7 +259,7 @@ impl Unsynced {
             directory.sync_all()?;
             return with_names.try_for_each(|unsynced| unsynced.log.folder().check_syncs());
         }
-        for file in files.into_values() {
+        for (_, file) in files.into_iter().filter(|((log, _), _)| !self.is_for_journal(*log)) {
             file.sync_data().doing("syncing a log in", &directory.path)?;
         }
         with_names.try_for_each(|unsynced| unsynced.log.folder().sync())
@@ -220,10 +272,13 @@ impl Unsynced {
         }
         let result = directory.check_online();
         let mut progress = Vec::with_capacity(self.logs.len());
-        for UnsyncedLog { log, end, moves_durable_end, waiters, .. } in self.logs.into_values() {
+        for unsynced in self.logs.into_values() {
+            let UnsyncedLog { log, end, moves_durable_end, journal, waiters, .. } = unsynced;
             if result.is_ok() {
                 let mut state = log.state();
-                state.synced_end = state.synced_end.max(end);
+                if journal.is_none() {
+                    state.synced_end = state.synced_end.max(end);
+                }
                 state.durable_end = state.durable_end.max(end);
                 drop(state);
                 progress.extend(moves_durable_end.then(|| (log.id(), end)));

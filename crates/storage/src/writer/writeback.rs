@@ -7,7 +7,8 @@
 //! Consumers read from leaders, so only one replica of a partition is worth caching. But the page
 //! cache keeps what was written last. So the newest replicated bytes stay cached, and older ones
 //! are released once they are on disk. If they are read later, for instance after a change of
-//! leaders, they come from the disk.
+//! leaders, they come from the disk. Large replicated writes that are synced pass by the page cache,
+//! and do not come here.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

@@ -163,6 +163,40 @@ impl EncryptedFile {
         Ok(())
     }
 
+    /// Encrypts `bufs` piece by piece, and has `write` put each piece into the inner file.
+    fn write_with(
+        &self,
+        bufs: &[Bytes],
+        offset: u64,
+        write: impl Fn(&[Bytes], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let total: usize = bufs.iter().map(Bytes::len).sum();
+        let header_bytes = if offset == 0 { HEADER_BYTES as usize } else { 0 };
+        let mut buffer = Vec::with_capacity(header_bytes + total.min(PIECE_BYTES));
+        let keystream =
+            if offset == 0 { self.begin_anew(&mut buffer)? } else { self.keystream_to_append()? };
+        let mut parts = bufs.iter().flat_map(|buf| buf.chunks(PIECE_BYTES)).peekable();
+        let mut position = offset;
+        while parts.peek().is_some() {
+            // Only the first piece of a file has bytes before it: the header.
+            let start = buffer.len();
+            while let Some(part) =
+                parts.next_if(|part| buffer.len() + part.len() <= start + PIECE_BYTES)
+            {
+                buffer.extend_from_slice(part);
+            }
+            keystream.apply(&mut buffer[start..], position);
+            self.claim(&keystream, &buffer[start..], position)?;
+            let piece = [Bytes::from(buffer)];
+            write(&piece, position + HEADER_BYTES - start as u64)?;
+            let [written] = piece;
+            position += (written.len() - start) as u64;
+            buffer = written.into();
+            buffer.clear();
+        }
+        Ok(())
+    }
+
     /// Where the inner file has `offset`, as far as that is known without reading it.
     fn hinted_position(&self, offset: u64) -> u64 {
         let is_plain = matches!(self.known_layout(), Some(Layout::Plain));
@@ -192,31 +226,11 @@ impl DiskFile for EncryptedFile {
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
-        let total: usize = bufs.iter().map(Bytes::len).sum();
-        let header_bytes = if offset == 0 { HEADER_BYTES as usize } else { 0 };
-        let mut buffer = Vec::with_capacity(header_bytes + total.min(PIECE_BYTES));
-        let keystream =
-            if offset == 0 { self.begin_anew(&mut buffer)? } else { self.keystream_to_append()? };
-        let mut parts = bufs.iter().flat_map(|buf| buf.chunks(PIECE_BYTES)).peekable();
-        let mut position = offset;
-        while parts.peek().is_some() {
-            // Only the first piece of a file has bytes before it: the header.
-            let start = buffer.len();
-            while let Some(part) =
-                parts.next_if(|part| buffer.len() + part.len() <= start + PIECE_BYTES)
-            {
-                buffer.extend_from_slice(part);
-            }
-            keystream.apply(&mut buffer[start..], position);
-            self.claim(&keystream, &buffer[start..], position)?;
-            let piece = [Bytes::from(buffer)];
-            self.inner.write_at(&piece, position + HEADER_BYTES - start as u64)?;
-            let [written] = piece;
-            position += (written.len() - start) as u64;
-            buffer = written.into();
-            buffer.clear();
-        }
-        Ok(())
+        self.write_with(bufs, offset, |piece, at| self.inner.write_at(piece, at))
+    }
+
+    fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
+        self.write_with(bufs, offset, |piece, at| self.inner.write_uncached(piece, at))
     }
 
     fn takes_appends(&self) -> io::Result<bool> {

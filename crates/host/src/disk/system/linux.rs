@@ -1,5 +1,5 @@
-//! The disk calls that only Linux has: `preadv2`, `sendfile`, `sync_file_range`, `fadvise`, `fallocate`
-//! and `syncfs`.
+//! The disk calls that only Linux has: `preadv2`, `sendfile`, `sync_file_range`, `fadvise`, `fallocate`,
+//! `syncfs`, and writes with `O_DIRECT`.
 
 mod cached_read;
 mod cached_send;
@@ -8,7 +8,8 @@ mod writeback;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::num::NonZero;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::fs::OpenOptionsExt;
 
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::ReadWriteFlags;
@@ -30,6 +31,13 @@ impl SystemCalls for Linux {
 
     fn drop_cache_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
         Ok(rustix::fs::fadvise(file, offset, NonZero::new(len), Advice::DontNeed)?)
+    }
+
+    /// Readers share the first descriptor, and could not use it with `O_DIRECT`. Keeping a second one for each
+    /// segment would double the open files, and opening takes little time beside a large write.
+    fn reopen_direct(file: &File) -> Option<File> {
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        File::options().write(true).custom_flags(libc::O_DIRECT).open(path).ok()
     }
 
     fn begin_writeback(file: &File, offset: u64, len: u64) {

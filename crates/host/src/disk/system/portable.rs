@@ -29,6 +29,10 @@ impl SystemCalls for Portable {
         Ok(())
     }
 
+    fn reopen_direct(_file: &File) -> Option<File> {
+        None
+    }
+
     fn begin_writeback(_file: &File, _offset: u64, _len: u64) {}
 
     fn wait_for_writeback(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {

@@ -45,6 +45,7 @@ fn check<S: SystemCalls>() {
         file.sync_data().unwrap();
         assert_eq!(file.read_new(100, 0).unwrap(), CONTENT);
     }
+    uncached_writes_equal_cached_ones(&RealFile::<S>::new(tempfile::tempfile().unwrap()));
     let folder = tempfile::tempdir().unwrap();
     let directory = RealDirectory::<S>::new(File::open(folder.path()).unwrap());
     directory.sync().unwrap();
@@ -64,6 +65,22 @@ fn cached_reads_return_the_content_or_refuse(file: &dyn DiskFile) {
             assert_eq!(read.is_empty(), expected.is_empty(), "no bytes means the end of the file");
         }
     }
+}
+
+/// The writes begin and end within blocks and at their borders, and the largest takes several calls.
+fn uncached_writes_equal_cached_ones(file: &dyn DiskFile) {
+    let mut expected = Vec::new();
+    for len in [100, 3996, 8192, 70_000, 5, (5 << 20) + 77, 4096] {
+        let offset = expected.len();
+        expected.extend((offset..offset + len).map(|position| (position % 251) as u8));
+        let bufs = Vec::from_iter(expected[offset..].chunks(5000).map(Bytes::copy_from_slice));
+        file.write_uncached(&bufs, offset as u64).unwrap();
+        assert_eq!(file.len().unwrap(), expected.len() as u64);
+        assert!(file.read_new(len + 1, offset as u64).unwrap() == expected[offset..], "{len}");
+    }
+    file.sync_data().unwrap();
+    file.drop_cache().unwrap();
+    assert!(file.read_new(expected.len(), 0).unwrap() == expected);
 }
 
 fn hints_lose_no_write(file: &dyn DiskFile) {

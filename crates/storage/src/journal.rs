@@ -1,0 +1,297 @@
+//! The journal of a log directory. It makes small writes to many logs durable with one sync.
+//!
+//! The writer writes each batch into its segment as always. In place of syncing each of those segments, a group
+//! commit writes one frame with all their new bytes into the journal, and syncs that. After a power cut, [`replay`]
+//! puts the bytes back into the segments.
+//!
+//! The journal has two files. When one is full, commits go on in the other one, and a *journal checkpoint* syncs the
+//! segments of the full one. That file is then overwritten from its beginning, so that a sync changes no metadata.
+//!
+//! **Invariants**
+//! - A key, a segment and a position name the same bytes for ever. So an outdated frame does no harm, and the
+//!   journal needs no record of where its valid frames begin.
+//! - A frame is overwritten or removed only after its segments are synced.
+//! - Batches in the journal are durable, but not *synced*: no manifest counts on them.
+
+mod codec;
+mod replay;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use millrace_host::Mutex;
+use millrace_host::disk::OpenMode;
+use millrace_model::{Offset, Planted};
+
+use crate::agenda::Duty;
+use crate::directory::Directory;
+use crate::error::{IoContext, StorageError};
+use crate::files::NamedFile;
+use crate::log::{Log, PendingWrite};
+use crate::names::{FileKind, JOURNAL_FILES};
+use crate::segment_files::SegmentFiles;
+
+pub use codec::{JournalEntry, entries};
+pub(crate) use replay::{Cache, replay};
+
+/// A log with so many bytes in a round syncs its segment. Writing them twice would cost more than the sync.
+pub(crate) const MAX_LOG_BYTES: usize = 64 << 10;
+
+/// The most bytes of one frame. Beside more bytes, the cost of a sync for each file hardly counts.
+const MAX_FRAME_BYTES: usize = 4 << 20;
+
+/// The largest size of one file, which bounds what a start reads.
+const MAX_FILE_BYTES: u64 = 512 << 20;
+
+/// A checkpoint writes so many segments at a time. All at once would fill the queue of the disk, and commits would
+/// wait for them.
+const SEGMENTS_WRITTEN_AT_ONCE: usize = 8;
+
+/// Whether a log's next batches may go into the journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum JournalUse {
+    /// The log has not been written since it was opened or cut. Many logs wake for one batch, and need no key.
+    #[default]
+    Unwritten,
+    /// The log needs a new key first.
+    Unkeyed,
+    /// The manifest has a key for the log, and all written batches are synced, in the journal, or part of a commit.
+    Keyed,
+}
+
+/// What one or more rounds have appended to the active segment of a log.
+pub(crate) struct JournalWrites {
+    /// See [`crate::manifest::LogFacts::journal_key`].
+    pub(crate) key: u64,
+    /// At least one.
+    pub(crate) chunks: Vec<PendingWrite>,
+}
+
+/// What became of a commit's writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Journaled {
+    /// The journal had no room, so the caller must sync the segments.
+    No,
+    /// The writes are durable.
+    Yes,
+    /// The writes are durable, and the caller must have [`Journal::checkpoint`] called soon.
+    AndSwitched,
+}
+
+/// The two files of a directory's journal.
+pub(crate) struct Journal {
+    /// The size at which a file is full; 0 if the directory uses no journal.
+    file_bytes: u64,
+    /// Held during a checkpoint. A thread takes the three locks in this order.
+    turn: Mutex<()>,
+    /// The file that takes frames. Held during a write and its sync.
+    current: Mutex<JournalFile>,
+    other: Mutex<JournalFile>,
+    /// The number of logs in both files. A log in both counts twice.
+    logs: AtomicUsize,
+    /// The files have changed places since the last call of [`Journal::empty_if_quiet`].
+    has_switched: AtomicBool,
+}
+
+struct JournalFile {
+    name: &'static str,
+    /// `None` until the first frame after a checkpoint. So a file that another program has removed is created again.
+    file: Option<NamedFile>,
+    /// Where the next frame goes.
+    position: u64,
+    /// The logs that need the frames of this file, by their numbers.
+    logs: BTreeMap<u64, JournaledLog>,
+}
+
+/// A log whose segment may lack batches after a power cut.
+#[derive(Clone)]
+struct JournaledLog {
+    log: Weak<Log>,
+    segment: Arc<SegmentFiles>,
+    /// The offset that follows the last batch in the journal's file.
+    end: Offset,
+}
+
+/// What a checkpoint does with the file that it frees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Afterwards {
+    Reuse,
+    Remove,
+}
+
+impl JournalFile {
+    fn missing(name: &'static str) -> Mutex<JournalFile> {
+        Mutex::new(JournalFile { name, file: None, position: 0, logs: BTreeMap::new() })
+    }
+
+    /// Writes and syncs a frame. A file grows with its first frames, so that a start writes nothing in advance.
+    fn append(&mut self, directory: &Directory, frame: Bytes) -> Result<(), StorageError> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            missing => {
+                let root = directory.context.folder(&directory.path);
+                let file = missing.insert(root.open(self.name, OpenMode::Create)?);
+                directory.sync_names()?;
+                file
+            }
+        };
+        let bytes = frame.len() as u64;
+        file.write_at(frame, self.position)?;
+        // The frame may be lost even if the error says only that the disk is full.
+        file.sync().inspect_err(|error| directory.fail(error))?;
+        self.position += bytes;
+        Ok(())
+    }
+}
+
+impl Journal {
+    /// A journal of at most `bytes` in both files together. [`replay`] has removed the files of an earlier run.
+    pub(crate) fn new(bytes: u64) -> Journal {
+        let [current, other] = JOURNAL_FILES.map(JournalFile::missing);
+        Journal {
+            file_bytes: (bytes / 2).min(MAX_FILE_BYTES),
+            turn: Mutex::default(),
+            current,
+            other,
+            logs: AtomicUsize::new(0),
+            has_switched: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.file_bytes > 0
+    }
+
+    /// About how many segments a sync of the file system would have to write for the journal.
+    pub(crate) fn unsynced_logs(&self) -> usize {
+        self.logs.load(Ordering::Relaxed)
+    }
+
+    /// Makes these writes durable if there is room for them. One call runs at a time.
+    pub(crate) fn write(
+        &self,
+        directory: &Directory,
+        writes: &[(&Arc<Log>, &JournalWrites)],
+    ) -> Result<Journaled, StorageError> {
+        let chunks = writes.iter().flat_map(|(_, writes)| &writes.chunks);
+        if chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() > MAX_FRAME_BYTES {
+            return Ok(Journaled::No);
+        }
+        let frame = codec::encode(writes);
+        let bytes = frame.len() as u64;
+        let mut current = self.current.lock();
+        let is_full = current.position + bytes > self.file_bytes;
+        if bytes > self.file_bytes || (is_full && !self.switch(&mut current)) {
+            return Ok(Journaled::No);
+        }
+        self.has_switched.fetch_or(is_full, Ordering::Relaxed);
+        match current.append(directory, frame) {
+            Ok(()) => {}
+            // After a switch, the next call of `empty_if_quiet` that finds no further one frees the full file.
+            Err(StorageError::NoSpace) => return Ok(Journaled::No),
+            Err(error) => return Err(error),
+        }
+        let before = current.logs.len();
+        for (log, writes) in writes {
+            let PendingWrite { segment, end, .. } = writes.chunks[writes.chunks.len() - 1].clone();
+            current
+                .logs
+                .insert(log.number, JournaledLog { log: Arc::downgrade(log), segment, end });
+        }
+        self.logs.fetch_add(current.logs.len() - before, Ordering::Relaxed);
+        Ok(if is_full { Journaled::AndSwitched } else { Journaled::Yes })
+    }
+
+    /// Has the files change places, unless the other one still waits for its checkpoint.
+    fn switch(&self, current: &mut JournalFile) -> bool {
+        let mut other = self.other.lock();
+        let is_free = other.logs.is_empty();
+        if is_free {
+            std::mem::swap(current, &mut other);
+            current.position = 0;
+        }
+        is_free
+    }
+
+    /// Frees the file that has become full. Waits for the disk.
+    pub(crate) fn checkpoint(&self, directory: &Directory) -> Result<(), StorageError> {
+        let _turn = self.turn.lock();
+        self.free_other(directory, Afterwards::Reuse)
+    }
+
+    /// Removes every frame that was written before this call. The caller syncs the names if it must. Waits for
+    /// the disk.
+    pub(crate) fn empty(&self, directory: &Directory) -> Result<(), StorageError> {
+        let _turn = self.turn.lock();
+        self.free_other(directory, Afterwards::Remove)?;
+        // This fails only if a commit has just done the same.
+        self.switch(&mut self.current.lock());
+        self.free_other(directory, Afterwards::Remove)
+    }
+
+    /// Empties the journal unless commits are overwriting it anyway. So a record that is deleted from its log does
+    /// not stay here, and rows catch up with the batches. Waits for the disk.
+    pub(crate) fn empty_if_quiet(&self, directory: &Directory) -> Result<(), StorageError> {
+        if self.has_switched.swap(false, Ordering::Relaxed) {
+            Ok(())
+        } else {
+            self.empty(directory)
+        }
+    }
+
+    /// The caller has the turn.
+    fn free_other(&self, directory: &Directory, then: Afterwards) -> Result<(), StorageError> {
+        let mut other = self.other.lock();
+        if !other.logs.is_empty() {
+            // Commits must not wait for the syncs. They cannot switch to the file while it has logs.
+            let logs = Vec::from_iter(other.logs.values().cloned());
+            drop(other);
+            sync_segments(directory, &logs)?;
+            other = self.other.lock();
+            other.logs.clear();
+            self.logs.fetch_sub(logs.len(), Ordering::Relaxed);
+        }
+        if let Some(file) = other.file.take() {
+            // Otherwise records of an earlier round through the file could stay at its end for long.
+            file.set_len(other.position)?;
+        }
+        let root = directory.context.folder(&directory.path);
+        if then == Afterwards::Remove && root.disk.exists(&root.path.join(other.name)) {
+            // After a failure the next start needs the frames.
+            directory.check_online()?;
+            root.remove(other.name)?;
+        }
+        Ok(())
+    }
+}
+
+/// Syncs the segments of these logs. Their descriptors may be closed by now, so only a sync of the file system
+/// reports each failed write.
+fn sync_segments(directory: &Directory, logs: &[JournaledLog]) -> Result<(), StorageError> {
+    directory.check_online()?;
+    if Planted::JournalFreedBeforeSync.is_here() {
+        return Ok(());
+    }
+    for group in logs.chunks(SEGMENTS_WRITTEN_AT_ONCE) {
+        let files =
+            Vec::from_iter(group.iter().filter_map(|one| one.segment.cached(FileKind::Log)));
+        files.iter().for_each(|file| file.begin_writeback(0, 0));
+        for file in files {
+            file.wait_for_writeback(0, 0).doing("writing a segment in", &directory.path)?;
+        }
+    }
+    directory.sync_all()?;
+    for JournaledLog { log, segment, end } in logs {
+        let Some(log) = log.upgrade() else { continue };
+        let mut state = log.state();
+        // A truncation or a move has retired the segment, and has set the end itself.
+        if state.place_of(segment).is_some() {
+            state.synced_end = state.synced_end.max(state.durable_end.min(*end));
+            log.list(&[Duty::HighWatermark]);
+        }
+    }
+    directory.mark_rows_changed();
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The bytes of the journal: [frames](millrace_host::frame), each with the Protobuf [`Commit`] of one group commit.
+//!
+//! Each frame begins at a multiple of [`BLOCK_BYTES`], so a torn write cannot damage an earlier frame.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_host::frame::{self, Format};
+use prost::Message;
+
+use super::JournalWrites;
+use crate::log::Log;
+
+const FORMAT: Format = Format(*b"JRNL");
+const BLOCK_BYTES: usize = 4096;
+
+#[derive(Message)]
+struct Commit {
+    #[prost(message, repeated, tag = "1")]
+    entries: Vec<JournalEntry>,
+}
+
+/// Batches with their place in a segment.
+#[derive(Clone, PartialEq, Message)]
+pub struct JournalEntry {
+    /// The name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The number of the partition.
+    #[prost(int32, tag = "2")]
+    pub partition: i32,
+    /// The entry counts only while the manifest of the log has this key.
+    #[prost(fixed64, tag = "3")]
+    pub key: u64,
+    /// The offset in the name of the segment.
+    #[prost(int64, tag = "4")]
+    pub base: i64,
+    /// The position of the batches in the segment.
+    #[prost(uint64, tag = "5")]
+    pub position: u64,
+    /// The batches.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub batches: Bytes,
+    /// The entry counts only while the last edit of the manifest is of this run.
+    #[prost(fixed64, tag = "7")]
+    pub run: u64,
+}
+
+/// The frame with these writes, filled with zeros up to a whole number of blocks.
+pub(super) fn encode(writes: &[(&Arc<Log>, &JournalWrites)]) -> Bytes {
+    let mut commit = Commit::default();
+    for (log, writes) in writes {
+        commit.entries.extend(writes.chunks.iter().map(|chunk| JournalEntry {
+            topic: log.topic().as_str().to_owned(),
+            partition: log.id().index,
+            key: writes.key,
+            base: chunk.segment.base.get(),
+            position: chunk.position,
+            batches: chunk.bytes.clone(),
+            run: log.context.options.runs.current,
+        }));
+    }
+    padded_frame(&commit)
+}
+
+fn padded_frame(commit: &Commit) -> Bytes {
+    let mut frame = Vec::from(FORMAT.encode(&commit.encode_to_vec()));
+    frame.resize(frame.len().next_multiple_of(BLOCK_BYTES), 0);
+    frame.into()
+}
+
+/// The entries of all intact frames in a file of the journal. Between the frames there may be a torn one, or the rest
+/// of one that was overwritten.
+pub fn entries(file: &Bytes) -> Vec<JournalEntry> {
+    let mut entries = Vec::new();
+    let mut position = 0;
+    while position < file.len() {
+        let content = FORMAT.content_of(&file[position..]).unwrap_or_default();
+        if let Ok(commit) = Commit::decode(file.slice_ref(content)) {
+            entries.extend(commit.entries);
+        }
+        position += (frame::HEAD_BYTES + content.len()).next_multiple_of(BLOCK_BYTES);
+    }
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(position: u64, bytes: usize) -> JournalEntry {
+        let batches = vec![7; bytes].into();
+        JournalEntry { topic: "t".into(), partition: 3, key: 9, base: 5, position, batches, run: 8 }
+    }
+
+    fn frame_of(entry: JournalEntry) -> Vec<u8> {
+        padded_frame(&Commit { entries: vec![entry] }).into()
+    }
+
+    #[test]
+    fn a_frame_has_these_bytes() {
+        let frame = frame_of(entry(100, 2));
+        let content = b"\x0a\x1f\x0a\x01t\x10\x03\x19\x09\0\0\0\0\0\0\0\x20\x05\x28\x64\x32\x02\x07\x07\x39\x08\0\0\0\0\0\0\0";
+        assert_eq!(FORMAT.content_of(&frame), Some(&content[..]));
+        assert_eq!(frame.len(), BLOCK_BYTES);
+    }
+
+    #[test]
+    fn frames_are_found_after_a_torn_one_and_after_the_rest_of_an_overwritten_one() {
+        let mut file = [entry(1, 10_000), entry(2, 10), entry(3, 10)].map(frame_of).concat();
+        file[..BLOCK_BYTES].copy_from_slice(&frame_of(entry(4, 10)));
+        file[3 * BLOCK_BYTES + 20] ^= 1;
+        assert_eq!(entries(&file.into()), [entry(4, 10), entry(3, 10)]);
+    }
+}

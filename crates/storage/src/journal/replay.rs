@@ -1,0 +1,152 @@
+//! Puts the batches of a journal back into their segments, before any log of the directory is opened.
+//!
+//! The segments then are as if each commit had synced them, and a start judges them as always. An entry is written
+//! only into the segment that it came from: the manifest must have the entry's run and key, and the file must begin
+//! with the batch that the manifest names. So an old or a foreign journal changes no record.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use millrace_host::disk::OpenMode;
+use millrace_model::{Offset, Planted, TopicName};
+
+use super::{JournalEntry, MAX_FILE_BYTES, entries};
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::files::{self, Folder, NamedFile};
+use crate::manifest::Growth;
+use crate::manifest::file::ManifestFile;
+use crate::names::{self, FileKind, JOURNAL_FILES};
+use crate::segment;
+
+/// Whether the page cache shows what the disk has, or will have after a sync.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cache {
+    Trusted,
+    /// A sync may have failed in an earlier run.
+    Doubtful,
+}
+
+/// A segment as the journal names it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct JournaledSegment {
+    folder: String,
+    run: u64,
+    key: u64,
+    base: Offset,
+}
+
+/// Replays the journal in `root`, syncs the segments, and removes the journal. A crash in between repeats that.
+///
+/// An operator may have moved a folder since the crash, so folders are also looked for in the other `directories`.
+pub(crate) fn replay(
+    root: &Folder,
+    directories: &[Folder],
+    cache: Cache,
+) -> Result<(), StorageError> {
+    let names = JOURNAL_FILES.into_iter().filter(|name| root.disk.exists(&root.path.join(name)));
+    let names = Vec::from_iter(names);
+    if names.is_empty() {
+        return Ok(());
+    }
+    // A directory replays its journal before it gets keys, so a journal beside keys is an old copy.
+    if root.disk.keys_of(&root.path).is_none() {
+        let segments = read(root, &names)?;
+        let others = directories.iter().filter(|other| other.path != root.path);
+        for directory in [root].into_iter().chain(others) {
+            replay_into(directory, &segments, cache)?;
+        }
+    }
+    names.iter().try_for_each(|name| root.remove(name))?;
+    root.sync()
+}
+
+/// The batches of the journal's files, by segment and position.
+fn read(
+    root: &Folder,
+    names: &[&str],
+) -> Result<BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>, StorageError> {
+    let mut segments: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for name in names {
+        let file = root.open(name, OpenMode::Read)?;
+        let content = file.read(|file| files::read_whole(file, MAX_FILE_BYTES))?;
+        for entry in entries(&content.unwrap_or_default().into()) {
+            let JournalEntry { topic, partition, key, base, position, batches, run } = entry;
+            let Ok(topic) = TopicName::new(&topic) else { continue };
+            let folder = names::partition(&topic, partition);
+            let segment = JournaledSegment { folder, run, key, base: Offset(base) };
+            segments.entry(segment).or_default().insert(position, batches);
+        }
+    }
+    Ok(segments)
+}
+
+/// Restores and syncs those of the segments that are in one log directory.
+fn replay_into(
+    directory: &Folder,
+    segments: &BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>,
+    cache: Cache,
+) -> Result<(), StorageError> {
+    let path = &directory.path;
+    let root = directory.disk.open_directory(path).doing("opening", path)?;
+    let can_sync_all = root.syncfs_reports_errors();
+    let mut found = 0;
+    let mut restored_bytes = 0;
+    for (segment, writes) in segments {
+        let folder = Folder::new(directory.disk.clone(), path.join(&segment.folder));
+        let Some(file) = open_segment(&folder, segment)? else { continue };
+        if cache == Cache::Doubtful {
+            file.sync()?;
+            file.handle.drop_cache().doing("syncing", &file.path)?;
+        }
+        restored_bytes += restore(&file, writes)?;
+        found += 1;
+        if !can_sync_all {
+            file.sync()?;
+        }
+    }
+    if restored_bytes > 0 {
+        tracing::info!(directory = %path.display(), bytes = restored_bytes, "restored records from the journal, which a power failure had kept from reaching their segments");
+    }
+    if Planted::ReplayNotSynced.is_here() {
+        return Ok(());
+    }
+    // A killed process has left the batches in the page cache only, so this is needed without a write too.
+    if can_sync_all && found > 0 { root.sync_filesystem().doing("syncing", path) } else { Ok(()) }
+}
+
+/// The file of the segment, if it is the one that the journal's entries were written to.
+fn open_segment(
+    folder: &Folder,
+    segment: &JournaledSegment,
+) -> Result<Option<NamedFile>, StorageError> {
+    let manifest = ManifestFile::read(folder)?;
+    let Some(manifest) = manifest.stored() else { return Ok(None) };
+    let mut has_key = (manifest.run, manifest.facts.journal_key) == (segment.run, segment.key);
+    has_key |= Planted::ReplayIgnoresKey.is_here();
+    // A closed segment is synced, and compaction may have replaced it.
+    let listed = manifest.segment(segment.base).filter(|listed| listed.growth != Growth::Closed);
+    let Some(listed) = listed.filter(|_| has_key) else { return Ok(None) };
+    let name = names::file(segment.base, FileKind::Log);
+    let Some(file) = folder.open(&name, OpenMode::ReadWrite).if_exists()? else { return Ok(None) };
+    // The first batch of a segment never goes into the journal.
+    let first = file.read(|file| segment::header_at(file, 0))?;
+    let is_own = first.is_some_and(|first| first.crc == listed.newest().batches.first_checksum);
+    Ok(is_own.then_some(file))
+}
+
+/// Writes the batches that the file lacks, and returns their bytes. Never leaves a hole.
+fn restore(file: &NamedFile, writes: &BTreeMap<u64, Bytes>) -> Result<usize, StorageError> {
+    let mut length = file.len()?;
+    let mut restored_bytes = 0;
+    for (position, batches) in writes {
+        if *position > length {
+            break;
+        }
+        if file.read(|file| file.read_new(batches.len(), *position))? != *batches {
+            file.write_at(batches.clone(), *position)?;
+            restored_bytes += batches.len();
+        }
+        length = length.max(position + batches.len() as u64);
+    }
+    Ok(restored_bytes)
+}
