@@ -19,13 +19,6 @@ use crate::names::FileKind;
 use crate::segment_files::SegmentFiles;
 use crate::writer::Job;
 
-/// From this number of logs on, one sync of the file system is faster than a sync for each.
-const SYNC_ALL_FROM: usize = 4;
-
-/// The same if a log has page-cache durability. A sync of the file system then writes all its unsynced
-/// batches at once, and appends stall meanwhile.
-const SYNC_ALL_FROM_RELAXED: usize = 64;
-
 /// Most manifests that one checkpoint rewrites to make them smaller. Each takes two syncs, and rows wait meanwhile.
 const MAX_REWRITES: usize = 32;
 
@@ -183,8 +176,7 @@ fn sync_together(
     sync: impl Fn(&MovedStart) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let is_relaxed = moved.iter().any(|one| one.log.durability() == Durability::PageCache);
-    let sync_all_from = if is_relaxed { SYNC_ALL_FROM_RELAXED } else { SYNC_ALL_FROM };
-    if directory.can_sync_all && moved.len() >= sync_all_from {
+    if directory.prefers_sync_all(moved.len(), is_relaxed) {
         return directory.sync_all();
     }
     moved.iter().try_for_each(|one| unless_gone(sync(one)).map(drop))

@@ -35,6 +35,21 @@ use crate::table::file::TableFile;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
+/// From this number of files on, one sync of the file system replaces a sync of each file. Each
+/// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
+/// measured. syncfs commits it once, but also writes the data of other programs on the file system
+/// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
+/// gave twice the commits of 8, and 2 gave no more than 4.
+const SYNC_ALL_FROM: usize = 4;
+
+/// A sync of the file system also writes the segments whose batches are in the journal. So many of those take as
+/// long as one further sync of a file.
+const JOURNALED_LOGS_FOR_A_SYNC: usize = 8;
+
+/// [`SYNC_ALL_FROM`] if a log has page-cache durability. A sync of the file system then writes all its unsynced
+/// batches at once, and appends stall meanwhile.
+const SYNC_ALL_FROM_RELAXED: usize = 64;
+
 /// State that all logs of a store share.
 pub(crate) struct StoreContext {
     pub(crate) host: Host,
@@ -237,6 +252,14 @@ impl Directory {
     /// Syncs the names in the directory.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
         self.name_syncs.run(&self.path, || self.root.sync())
+    }
+
+    /// Whether one sync of the file system is quicker than so many `syncs` of files and folders. With `is_relaxed`,
+    /// some of those belong to a log with page-cache durability.
+    pub(crate) fn prefers_sync_all(&self, syncs: usize, is_relaxed: bool) -> bool {
+        let least = if is_relaxed { SYNC_ALL_FROM_RELAXED } else { SYNC_ALL_FROM };
+        self.can_sync_all
+            && syncs >= least + self.journal.unsynced_logs() / JOURNALED_LOGS_FOR_A_SYNC
     }
 
     /// Syncs the whole file system.

@@ -199,7 +199,7 @@ pub fn reseal_manifest(
 }
 
 /// Does with the journal of a stopped node's log directory what a start does: puts its batches into their segments,
-/// and removes it.
+/// and removes it. For tests that look at the segments after a power cut.
 pub fn replay_journal(disk: Arc<dyn Disk>, directory: &Path) -> Result<(), StorageError> {
     journal::replay(&Folder::new(disk, directory.to_owned()), &[], Cache::Trusted)
 }

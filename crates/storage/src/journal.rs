@@ -32,6 +32,7 @@ use crate::files::NamedFile;
 use crate::log::{Log, PendingWrite};
 use crate::names::{FileKind, JOURNAL_FILES};
 use crate::segment_files::SegmentFiles;
+use crate::space;
 
 pub use codec::{JournalEntry, entries};
 pub(crate) use replay::{Cache, replay};
@@ -175,8 +176,11 @@ impl Journal {
         directory: &Directory,
         writes: &[(&Arc<Log>, &JournalWrites)],
     ) -> Result<Journaled, StorageError> {
+        // The journal must not take the room that the logs need, or that its own replay needs.
+        let has_space =
+            space::spare_bytes(directory) >= 2 * JOURNAL_FILES.len() as u64 * self.file_bytes;
         let chunks = writes.iter().flat_map(|(_, writes)| &writes.chunks);
-        if chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() > MAX_FRAME_BYTES {
+        if chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() > MAX_FRAME_BYTES || !has_space {
             return Ok(Journaled::No);
         }
         let frame = codec::encode(writes);

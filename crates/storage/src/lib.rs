@@ -22,8 +22,8 @@
 //! - The tail holds all batches that are not in a file yet. A batch in the tail is never read from
 //!   a file.
 //! - `durable_end <= written_end <= log_end`, and `synced_end <= durable_end`. The last two differ
-//!   under page-cache durability, and while batches are durable in the journal only. Both are lowered before a truncation or a restart changes a
-//!   file.
+//!   under page-cache durability, and while batches are durable in the journal only. Both are
+//!   lowered before a truncation or a restart changes a file.
 //! - A manifest or a row calls only synced batches synced. Both are lowered, durably, before a
 //!   truncation changes a file.
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk

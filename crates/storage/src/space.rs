@@ -22,6 +22,13 @@ fn reserve(setting: Option<u64>, total_bytes: u64) -> u64 {
     setting.unwrap_or_else(|| (total_bytes / AUTOMATIC_SHARE).min(AUTOMATIC_MOST))
 }
 
+/// The bytes that were free beyond the reserve at the last measurement.
+pub(crate) fn spare_bytes(directory: &Directory) -> u64 {
+    let total_bytes = directory.total_bytes.load(Ordering::Acquire);
+    let reserve = reserve(directory.context.options.reserve_bytes, total_bytes);
+    directory.free_bytes.load(Ordering::Relaxed).saturating_sub(reserve)
+}
+
 /// Measures the free space and decides whether appends are accepted; may wait for the disk.
 pub(crate) fn measure(directory: &Directory) {
     let context = &directory.context;

@@ -111,6 +111,8 @@ pub(crate) struct Writer {
     stalled: BTreeMap<u64, Arc<Log>>,
     /// A round is under way.
     busy: bool,
+    /// The writes of this round that have passed by the page cache.
+    uncached_writes: usize,
     checked_space_at: Option<Instant>,
     /// Paces the way of written batches to the disk, and releases replicated ones from the page cache.
     writeback: Writeback,
@@ -148,6 +150,7 @@ impl Writer {
             dirty: Default::default(),
             stalled: Default::default(),
             busy: false,
+            uncached_writes: 0,
             checked_space_at: None,
             writeback,
             evictable: Default::default(),

@@ -189,6 +189,28 @@ async fn a_group_of_appends_shares_its_syncs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn logs_that_roll_together_share_their_syncs() {
+    let sim = SimDisk::new(1);
+    let broker = Broker::start(&sim).await;
+    let mut logs = Vec::new();
+    for index in 0..20 {
+        let log = broker.log(index).await;
+        log.reconfigure(LogSettings { segment_bytes: batch(0).bytes().len() as u64, ..settings() });
+        append(&log, batch(0));
+        logs.push(log);
+    }
+    pause().await;
+    let syncs = sim.syncs();
+    logs.iter().for_each(|log| _ = append(log, batch(1)));
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert_eq!(sim.syncs() - syncs, 2, "one for the manifests, and one for the batches");
+    let after_power_cut = Broker::start(&sim.synced_copy()).await;
+    for (index, log) in (0..).zip(&logs) {
+        assert_eq!(after_power_cut.log(index).await.bounds().log_end, log.bounds().log_end);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn appends_during_a_clean_shutdown_are_refused() {
     let sim = SimDisk::new(1);
     let broker = Broker::start(&sim).await;

@@ -419,6 +419,38 @@ fn a_disk_without_room_for_the_journal_still_takes_writes() {
 }
 
 #[test]
+fn the_journal_leaves_the_space_of_a_small_disk_to_the_logs() {
+    for (spare_bytes, has_journal) in [(JOURNAL_BYTES, false), (3 * JOURNAL_BYTES, true)] {
+        simulate(async {
+            let mut machine = Machine::after(0, &[Small]).await;
+            machine.sim.set_capacity(machine.sim.used() + spare_bytes);
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            machine.take(Small).await.unwrap();
+            assert_eq!(!journal_of(&machine.sim).is_empty(), has_journal);
+
+            machine.sim.set_capacity(machine.sim.used());
+            machine.append(0, 700);
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert_eq!(journal_of(&machine.sim), Files::new());
+            assert_eq!(machine.settle().await.is_some(), has_journal, "the journal gives way");
+        });
+    }
+}
+
+#[test]
+fn a_replay_without_space_keeps_the_journal_for_the_next_start() {
+    simulate(async {
+        let machine = Machine::after(0, &[Small, Small, Small]).await;
+        let sim = machine.sim.synced_copy();
+        sim.set_capacity(sim.used() + 1_000);
+        assert!(machine.start_on(sim.clone()).await.is_none());
+        sim.kill();
+        sim.set_capacity(u64::MAX);
+        assert!(machine.start_on(sim).await.unwrap().is_whole().await);
+    });
+}
+
+#[test]
 fn an_erasure_removes_the_journal_durably() {
     let is_removed = || {
         simulate(async {

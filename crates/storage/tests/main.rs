@@ -41,5 +41,6 @@ mod tails;
 mod tiers;
 mod time_indexes;
 mod transactions;
+mod uncached_writes;
 mod upgrade;
 mod wrong_offsets;

@@ -12,8 +12,8 @@ from .cluster import SYSTEMS
 LEGEND = """\
 A cell is the median of its values, with the least and the most where there are several. A ratio is Millrace / Kafka, and is
 **bold** where Kafka is ahead. "Kafka" and "Millrace" have their default durability: Kafka acknowledges from the page cache,
-Millrace after fsync. CPU is that of all brokers and of the kernel's threads, without the JVM's compilers. The systems take turns
-round by round, so a drift of the machine meets all of them."""
+Millrace after fsync. CPU is that of all brokers and of all the kernel's threads, which also work for other programs,
+without the JVM's compilers. The systems take turns round by round, so a drift of the machine meets all of them."""
 
 # A figure is behind if it is worse by more than this share.
 MARGIN = 0.1

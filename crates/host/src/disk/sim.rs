@@ -78,6 +78,7 @@ struct DiskState {
     locks: Vec<PathBuf>,
     syncs: u64,
     changes: u64,
+    uncached_writes: u64,
     open: usize,
     max_open: usize,
     /// The number of changes until the power fails.
@@ -158,6 +159,11 @@ impl SimDisk {
         self.state().changes
     }
 
+    /// The number of writes that were meant to pass by the page cache.
+    pub fn uncached_writes(&self) -> u64 {
+        self.state().uncached_writes
+    }
+
     /// The most files and directories that were open at once.
     pub fn max_open(&self) -> usize {
         self.state().max_open
@@ -189,6 +195,7 @@ impl DiskState {
             locks: Vec::new(),
             syncs: 0,
             changes: 0,
+            uncached_writes: 0,
             open: 0,
             max_open: 0,
             changes_until_crash: None,
@@ -480,6 +487,11 @@ impl DiskFile for OpenHandle {
             offset += buf.len() as u64;
         }
         checked
+    }
+
+    fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
+        self.state.lock().uncached_writes += 1;
+        self.write_at(bufs, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -11,7 +11,7 @@ use millrace_model::limits::CHECKS_FOR_A_DATA_THREAD;
 use millrace_partition::{LocalBroker, Partitions};
 use millrace_quorum::ControllerSession;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
-use millrace_storage::{OwnRuns, RecoveryReport, StorageError, Store, StoreOptions};
+use millrace_storage::{OpenFailure, OwnRuns, RecoveryReport, StorageError, Store, StoreOptions};
 
 use super::StartError;
 use super::assignments::DirectoryAssignments;
@@ -125,7 +125,8 @@ fn log_recovery_report(report: &RecoveryReport) {
         clean = report.clean_shutdown.is_some(),
         "opened the logs"
     );
-    for failed in &report.failed {
+    // The store has explained a log that was never synced, which is no fault.
+    for failed in report.failed.iter().filter(|log| log.flaw != Some(OpenFailure::NeverSynced)) {
         let path = failed.path.display();
         millrace_host::log_grouped!(error, path, "cannot open a partition's log", why = failed.why);
     }

@@ -35,6 +35,9 @@ struct JournaledSegment {
     base: Offset,
 }
 
+/// The batches of a journal, by segment and position.
+type Segments = BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>;
+
 /// Replays the journal in `root`, syncs the segments, and removes the journal. A crash in between repeats that.
 ///
 /// An operator may have moved a folder since the crash, so folders are also looked for in the other `directories`.
@@ -50,22 +53,20 @@ pub(crate) fn replay(
     }
     // A directory replays its journal before it gets keys, so a journal beside keys is an old copy.
     if root.disk.keys_of(&root.path).is_none() {
-        let segments = read(root, &names)?;
-        let others = directories.iter().filter(|other| other.path != root.path);
-        for directory in [root].into_iter().chain(others) {
-            replay_into(directory, &segments, cache)?;
+        let (own, moved): (Segments, Segments) = read(root, &names)?
+            .into_iter()
+            .partition(|(segment, _)| root.disk.exists(&root.path.join(&segment.folder)));
+        replay_into(root, &own, cache)?;
+        for directory in directories.iter().filter(|_| !moved.is_empty()) {
+            replay_into(directory, &moved, cache)?;
         }
     }
     names.iter().try_for_each(|name| root.remove(name))?;
     root.sync()
 }
 
-/// The batches of the journal's files, by segment and position.
-fn read(
-    root: &Folder,
-    names: &[&str],
-) -> Result<BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>, StorageError> {
-    let mut segments: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+fn read(root: &Folder, names: &[&str]) -> Result<Segments, StorageError> {
+    let mut segments = Segments::new();
     for name in names {
         let file = root.open(name, OpenMode::Read)?;
         let content = file.read(|file| files::read_whole(file, MAX_FILE_BYTES))?;
@@ -81,11 +82,7 @@ fn read(
 }
 
 /// Restores and syncs those of the segments that are in one log directory.
-fn replay_into(
-    directory: &Folder,
-    segments: &BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>,
-    cache: Cache,
-) -> Result<(), StorageError> {
+fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<(), StorageError> {
     let path = &directory.path;
     let root = directory.disk.open_directory(path).doing("opening", path)?;
     let can_sync_all = root.syncfs_reports_errors();

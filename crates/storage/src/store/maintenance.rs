@@ -156,6 +156,12 @@ impl StoreInner {
             return directory.fail(why);
         }
         space::measure(directory);
+        if directory.is_full() {
+            directory
+                .journal
+                .empty(directory)
+                .unwrap_or_else(|error| directory.fail_if_broken(&error));
+        }
         super::strays::maintain(directory, now);
         if directory.table_lags.load(Ordering::SeqCst) {
             // An error shows in the directory's health.

@@ -328,8 +328,13 @@ fn replay_journals(locked: &[LockedDirectory]) {
     let roots = Vec::from_iter(directories().map(|one| one.context.folder(&one.path)));
     for (directory, root) in directories().zip(&roots) {
         let cache = if directory.maybe_unsynced { Cache::Doubtful } else { Cache::Trusted };
-        if let Err(error) = journal::replay(root, &roots, cache) {
-            directory.fail(format!("replaying the journal: {error}"));
+        match journal::replay(root, &roots, cache) {
+            Ok(()) => {}
+            Err(StorageError::NoSpace) => directory.fail(
+                "the disk is too full to take the records of the journal. Nothing is lost: free as much space as the \
+                 files millrace.journal.* take, but do not remove those files, and start the broker again",
+            ),
+            Err(error) => directory.fail(format!("replaying the journal: {error}")),
         }
     }
 }

@@ -182,7 +182,15 @@ impl Recovery {
     fn note_failure(&self, named: PartitionDirectory, Failure { id, flaw, error }: Failure) {
         let path = named.folder.path.clone();
         let why = error.to_string();
-        report_failure(&path, &why);
+        if flaw == Some(OpenFailure::NeverSynced) {
+            log_grouped!(
+                warn,
+                path.display(),
+                "the power failed before the first sync of a new partition, so its files are set aside. Under page-cache durability, this replica has lost the partition's records, and fetches them from another replica if there is one"
+            );
+        } else {
+            report_failure(&path, &why);
+        }
         let no_space = matches!(error, StorageError::NoSpace);
         let closed = if no_space { Closed::NoSpace } else { Closed::Damaged };
         self.params.directory.kept.lock().insert(named.key.clone(), closed);

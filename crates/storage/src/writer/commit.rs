@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, Planted};
 
-use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
+use super::syncs::{Unsynced, UnsyncedLog};
 use super::writeback::Treatment;
 use super::{Evictable, Writer, dirty_keys, manifest_key};
 use crate::checkpoints;
@@ -37,6 +37,12 @@ const LEAST_COMMITTED_TAIL_BYTES: usize = 16 << 20;
 /// From this size on, a follower's write passes by the page cache. A smaller one would cost more CPU that way.
 const LEAST_UNCACHED_BYTES: u64 = 64 << 10;
 
+/// The writer waits for the disk in each such write, which takes milliseconds on a network disk. So a round has only
+/// so many of them, apart from those of [`ALWAYS_UNCACHED_BYTES`]. Its sync writes the others all at once.
+const MAX_UNCACHED_WRITES: usize = 8;
+/// From this size on, the transfer takes longer than the wait.
+const ALWAYS_UNCACHED_BYTES: u64 = 1 << 20;
+
 /// How a round makes the batches of a log durable.
 struct Plan {
     durability: Durability,
@@ -45,6 +51,9 @@ struct Plan {
     /// A segment with earlier batches in the journal. A sync of the log's files must cover that too.
     journaled_segment: Option<Arc<SegmentFiles>>,
 }
+
+/// The base of the last segment that each manifest lists durably, by the number of the log.
+type ListedSegments = BTreeMap<u64, Offset>;
 
 /// What a round wrote for one log.
 struct WrittenLog {
@@ -125,6 +134,8 @@ impl Writer {
             return;
         }
         self.directory.fail_on_error(self.sync_new_directories(&logs));
+        let listed = self.list_new_segments(&logs);
+        self.uncached_writes = 0;
         let mut written = Vec::with_capacity(logs.len());
         let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
@@ -134,7 +145,7 @@ impl Writer {
                 work.answer(&Err(error));
                 continue;
             }
-            match self.write(&log, &work, &plan) {
+            match self.write(&log, &work, &plan, &listed) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, &plan, &mut round));
                     if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
@@ -208,7 +219,7 @@ impl Writer {
         // Logs are made by the hundred, and their first batches come one by one. One sync covers
         // all logs that were made before.
         let unsynced = std::mem::take(&mut *self.directory.unsynced_logs.lock());
-        if unsynced.len() * 2 >= SYNC_ALL_FROM && self.directory.can_sync_all {
+        if self.directory.prefers_sync_all(unsynced.len() * 2, false) {
             self.directory.sync_all()?;
             for log in unsynced.iter().filter_map(Weak::upgrade) {
                 log.store(false, Ordering::Relaxed);
@@ -221,18 +232,46 @@ impl Writer {
         })
     }
 
+    /// Lists the new segments of many logs with one sync, since the partitions of a topic reach `segment.ms` together.
+    /// Any other log syncs its own manifest, and meets an error again.
+    fn list_new_segments(&self, logs: &BTreeMap<u64, Arc<Log>>) -> ListedSegments {
+        let has_rolled = |log: &&Arc<Log>| !log.state().pending.closing.is_empty();
+        let rolled = Vec::from_iter(logs.values().filter(has_rolled));
+        let is_relaxed = rolled.iter().any(|log| log.durability() == Durability::PageCache);
+        if !self.directory.prefers_sync_all(rolled.len(), is_relaxed) || self.directory.is_offline()
+        {
+            return ListedSegments::new();
+        }
+        let list = |log: &Arc<Log>| {
+            let edited = log.with_manifest(
+                |state| Ok(log.manifest_of(state)),
+                |file, folder, wanted| {
+                    let last = wanted.segments.last().map(|(base, _)| *base);
+                    file.edit(folder, wanted).map(|_| last)
+                },
+            );
+            Some((log.number, edited.ok()??))
+        };
+        let listed = rolled.into_iter().filter_map(list).collect();
+        self.syncs.finish();
+        self.directory.fail_on_error(self.directory.sync_all());
+        listed
+    }
+
     /// Writes a log's pending batches into its files.
     fn write(
         &mut self,
         log: &Arc<Log>,
         work: &PendingWork,
         plan: &Plan,
+        listed: &ListedSegments,
     ) -> Result<(), StorageError> {
         if !Planted::JournaledSegmentNotSynced.is_here() {
             self.mark_dirty(log, plan.journaled_segment.as_deref())?;
         }
         if work.needs_edit {
-            self.edit_manifest(log, !work.closing.is_empty())?;
+            let is_listed = |closed: &Offset| Some(closed) < listed.get(&log.number);
+            self.edit_manifest(log, !work.closing.iter().all(is_listed))?;
         }
         for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
             self.write_run(log, run, plan.durability)?;
@@ -287,7 +326,11 @@ impl Writer {
         // Nobody reads these bytes soon, and their acknowledgement waits for the disk anyway.
         let needs_no_cache =
             last.followed && !is_paced && !self.context.options.followers_serve_reads;
-        if needs_no_cache && end - position >= LEAST_UNCACHED_BYTES {
+        let is_first = self.uncached_writes < MAX_UNCACHED_WRITES;
+        let least_bytes = if is_first { LEAST_UNCACHED_BYTES } else { ALWAYS_UNCACHED_BYTES };
+        // Stacked and network file systems give direct writes other meanings, and other costs.
+        if needs_no_cache && end - position >= least_bytes && self.directory.can_sync_all {
+            self.uncached_writes += 1;
             return file.write_uncached(&buffers, position).map_err(failed);
         }
         file.write_at(&buffers, position).map_err(failed)?;

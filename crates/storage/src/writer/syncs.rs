@@ -20,17 +20,6 @@ use crate::error::{IoContext, StorageError};
 use crate::journal::{JournalWrites, Journaled};
 use crate::log::{Log, MAX_QUEUED_BYTES, Waiter};
 
-/// From this number of files on, one sync of the file system replaces a sync of each file. Each
-/// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
-/// measured. syncfs commits it once, but also writes the data of other programs on the file system
-/// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
-/// gave twice the commits of 8, and 2 gave no more than 4.
-pub(super) const SYNC_ALL_FROM: usize = 4;
-
-/// A sync of the file system also writes the segments whose batches are in the journal. So many of those take as
-/// long as one further sync of a file.
-const JOURNALED_LOGS_FOR_A_SYNC: usize = 8;
-
 /// Open files with unsynced bytes, by the number of their log and their base. A manifest has a negative one.
 pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
 
@@ -189,9 +178,8 @@ impl Unsynced {
     pub(super) fn syncs_all(&self, directory: &Directory) -> bool {
         let files = self.files.keys().filter(|(log, _)| !self.is_for_journal(*log)).count();
         let folders = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries).count();
-        let from = SYNC_ALL_FROM + directory.journal.unsynced_logs() / JOURNALED_LOGS_FOR_A_SYNC;
         let closed = directory.closed_unsynced.lock();
-        (files + folders >= from && directory.can_sync_all)
+        directory.prefers_sync_all(files + folders, false)
             || self.logs.keys().any(|log| closed.contains(*log) && !self.is_for_journal(*log))
     }
 
