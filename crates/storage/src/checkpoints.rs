@@ -3,6 +3,8 @@
 //! A checkpoint visits only logs that have changed. It leaves a log alone while the writer truncates, restarts or
 //! moves it.
 
+mod journal;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -17,22 +17,19 @@ mod codec;
 mod replay;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_host::disk::OpenMode;
-use millrace_model::{Offset, Planted};
+use millrace_model::Offset;
 
-use crate::agenda::Duty;
-use crate::directory::Directory;
-use crate::error::{IoContext, StorageError};
-use crate::files::NamedFile;
-use crate::log::{Log, PendingWrite};
-use crate::names::{FileKind, JOURNAL_FILES};
+use crate::agenda::LogRef;
+use crate::error::StorageError;
+use crate::files::{Folder, NamedFile};
+use crate::names::JOURNAL_FILES;
 use crate::segment_files::SegmentFiles;
-use crate::space;
 
 pub use codec::{JournalEntry, entries};
 pub(crate) use replay::{Cache, replay};
@@ -46,10 +43,6 @@ const MAX_FRAME_BYTES: usize = 4 << 20;
 /// The largest size of one file, which bounds what a start reads.
 const MAX_FILE_BYTES: u64 = 512 << 20;
 
-/// A checkpoint writes so many segments at a time. All at once would fill the queue of the disk, and commits would
-/// wait for them.
-const SEGMENTS_WRITTEN_AT_ONCE: usize = 8;
-
 /// Whether a log's next batches may go into the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum JournalUse {
@@ -62,12 +55,14 @@ pub(crate) enum JournalUse {
     Keyed,
 }
 
-/// What one or more rounds have appended to the active segment of a log.
-pub(crate) struct JournalWrites {
-    /// See [`crate::manifest::LogFacts::journal_key`].
-    pub(crate) key: u64,
-    /// At least one.
-    pub(crate) chunks: Vec<PendingWrite>,
+/// What a journal needs of its log directory. All calls may wait for the disk.
+pub(crate) trait JournalOwner {
+    /// Syncs the name of a new file.
+    fn sync_names(&self) -> Result<(), StorageError>;
+    /// Syncs the segments of these logs. After any failure of the directory, this fails too.
+    fn sync_segments(&self, logs: &[JournaledLog]) -> Result<(), StorageError>;
+    /// Takes the directory offline.
+    fn fail(&self, error: &StorageError);
 }
 
 /// What became of a commit's writes.
@@ -83,6 +78,7 @@ pub(crate) enum Journaled {
 
 /// The two files of a directory's journal.
 pub(crate) struct Journal {
+    root: Folder,
     /// The size at which a file is full; 0 if the directory uses no journal.
     file_bytes: u64,
     /// Held during a checkpoint. A thread takes the three locks in this order.
@@ -108,11 +104,12 @@ struct JournalFile {
 
 /// A log whose segment may lack batches after a power cut.
 #[derive(Clone)]
-struct JournaledLog {
-    log: Weak<Log>,
-    segment: Arc<SegmentFiles>,
+pub(crate) struct JournaledLog {
+    pub(crate) number: u64,
+    pub(crate) log: LogRef,
+    pub(crate) segment: Arc<SegmentFiles>,
     /// The offset that follows the last batch in the journal's file.
-    end: Offset,
+    pub(crate) end: Offset,
 }
 
 /// What a checkpoint does with the file that it frees.
@@ -128,11 +125,15 @@ impl JournalFile {
     }
 
     /// Writes and syncs a frame. A file grows with its first frames, so that a start writes nothing in advance.
-    fn append(&mut self, directory: &Directory, frame: Bytes) -> Result<(), StorageError> {
+    fn append(
+        &mut self,
+        root: &Folder,
+        directory: &impl JournalOwner,
+        frame: Bytes,
+    ) -> Result<(), StorageError> {
         let file = match &mut self.file {
             Some(file) => file,
             missing => {
-                let root = directory.context.folder(&directory.path);
                 let file = missing.insert(root.open(self.name, OpenMode::Create)?);
                 directory.sync_names()?;
                 file
@@ -149,9 +150,10 @@ impl JournalFile {
 
 impl Journal {
     /// A journal of at most `bytes` in both files together. [`replay`] has removed the files of an earlier run.
-    pub(crate) fn new(bytes: u64) -> Journal {
+    pub(crate) fn new(root: Folder, bytes: u64) -> Journal {
         let [current, other] = JOURNAL_FILES.map(JournalFile::missing);
         Journal {
+            root,
             file_bytes: (bytes / 2).min(MAX_FILE_BYTES),
             turn: Mutex::default(),
             current,
@@ -170,20 +172,23 @@ impl Journal {
         self.logs.load(Ordering::Relaxed)
     }
 
-    /// Makes these writes durable if there is room for them. One call runs at a time.
+    /// Whether the journal may be used while so many bytes are free. It must not take the room that the logs need,
+    /// or that its own replay needs.
+    pub(crate) fn fits_into(&self, free_bytes: u64) -> bool {
+        free_bytes >= 2 * JOURNAL_FILES.len() as u64 * self.file_bytes
+    }
+
+    /// Makes the `entries` of these `logs` durable if there is room for them. One call runs at a time.
     pub(crate) fn write(
         &self,
-        directory: &Directory,
-        writes: &[(&Arc<Log>, &JournalWrites)],
+        directory: &impl JournalOwner,
+        entries: Vec<JournalEntry>,
+        logs: Vec<JournaledLog>,
     ) -> Result<Journaled, StorageError> {
-        // The journal must not take the room that the logs need, or that its own replay needs.
-        let has_space =
-            space::spare_bytes(directory) >= 2 * JOURNAL_FILES.len() as u64 * self.file_bytes;
-        let chunks = writes.iter().flat_map(|(_, writes)| &writes.chunks);
-        if chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() > MAX_FRAME_BYTES || !has_space {
+        if entries.iter().map(|entry| entry.batches.len()).sum::<usize>() > MAX_FRAME_BYTES {
             return Ok(Journaled::No);
         }
-        let frame = codec::encode(writes);
+        let frame = codec::encode(entries);
         let bytes = frame.len() as u64;
         let mut current = self.current.lock();
         let is_full = current.position + bytes > self.file_bytes;
@@ -191,19 +196,14 @@ impl Journal {
             return Ok(Journaled::No);
         }
         self.has_switched.fetch_or(is_full, Ordering::Relaxed);
-        match current.append(directory, frame) {
+        match current.append(&self.root, directory, frame) {
             Ok(()) => {}
             // After a switch, the next call of `empty_if_quiet` that finds no further one frees the full file.
             Err(StorageError::NoSpace) => return Ok(Journaled::No),
             Err(error) => return Err(error),
         }
         let before = current.logs.len();
-        for (log, writes) in writes {
-            let PendingWrite { segment, end, .. } = writes.chunks[writes.chunks.len() - 1].clone();
-            current
-                .logs
-                .insert(log.number, JournaledLog { log: Arc::downgrade(log), segment, end });
-        }
+        current.logs.extend(logs.into_iter().map(|log| (log.number, log)));
         self.logs.fetch_add(current.logs.len() - before, Ordering::Relaxed);
         Ok(if is_full { Journaled::AndSwitched } else { Journaled::Yes })
     }
@@ -220,14 +220,14 @@ impl Journal {
     }
 
     /// Frees the file that has become full. Waits for the disk.
-    pub(crate) fn checkpoint(&self, directory: &Directory) -> Result<(), StorageError> {
+    pub(crate) fn checkpoint(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
         let _turn = self.turn.lock();
         self.free_other(directory, Afterwards::Reuse)
     }
 
     /// Removes every frame that was written before this call. The caller syncs the names if it must. Waits for
     /// the disk.
-    pub(crate) fn empty(&self, directory: &Directory) -> Result<(), StorageError> {
+    pub(crate) fn empty(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
         let _turn = self.turn.lock();
         self.free_other(directory, Afterwards::Remove)?;
         // This fails only if a commit has just done the same.
@@ -237,7 +237,7 @@ impl Journal {
 
     /// Empties the journal unless commits are overwriting it anyway. So a record that is deleted from its log does
     /// not stay here, and rows catch up with the batches. Waits for the disk.
-    pub(crate) fn empty_if_quiet(&self, directory: &Directory) -> Result<(), StorageError> {
+    pub(crate) fn empty_if_quiet(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
         if self.has_switched.swap(false, Ordering::Relaxed) {
             Ok(())
         } else {
@@ -246,13 +246,17 @@ impl Journal {
     }
 
     /// The caller has the turn.
-    fn free_other(&self, directory: &Directory, then: Afterwards) -> Result<(), StorageError> {
+    fn free_other(
+        &self,
+        directory: &impl JournalOwner,
+        then: Afterwards,
+    ) -> Result<(), StorageError> {
         let mut other = self.other.lock();
         if !other.logs.is_empty() {
             // Commits must not wait for the syncs. They cannot switch to the file while it has logs.
             let logs = Vec::from_iter(other.logs.values().cloned());
             drop(other);
-            sync_segments(directory, &logs)?;
+            directory.sync_segments(&logs)?;
             other = self.other.lock();
             other.logs.clear();
             self.logs.fetch_sub(logs.len(), Ordering::Relaxed);
@@ -261,41 +265,9 @@ impl Journal {
             // Otherwise records of an earlier round through the file could stay at its end for long.
             file.set_len(other.position)?;
         }
-        let root = directory.context.folder(&directory.path);
-        if then == Afterwards::Remove && root.disk.exists(&root.path.join(other.name)) {
-            // After a failure the next start needs the frames.
-            directory.check_online()?;
-            root.remove(other.name)?;
+        if then == Afterwards::Remove && self.root.disk.exists(&self.root.path.join(other.name)) {
+            self.root.remove(other.name)?;
         }
         Ok(())
     }
-}
-
-/// Syncs the segments of these logs. Their descriptors may be closed by now, so only a sync of the file system
-/// reports each failed write.
-fn sync_segments(directory: &Directory, logs: &[JournaledLog]) -> Result<(), StorageError> {
-    directory.check_online()?;
-    if Planted::JournalFreedBeforeSync.is_here() {
-        return Ok(());
-    }
-    for group in logs.chunks(SEGMENTS_WRITTEN_AT_ONCE) {
-        let files =
-            Vec::from_iter(group.iter().filter_map(|one| one.segment.cached(FileKind::Log)));
-        files.iter().for_each(|file| file.begin_writeback(0, 0));
-        for file in files {
-            file.wait_for_writeback(0, 0).doing("writing a segment in", &directory.path)?;
-        }
-    }
-    directory.sync_all()?;
-    for JournaledLog { log, segment, end } in logs {
-        let Some(log) = log.upgrade() else { continue };
-        let mut state = log.state();
-        // A truncation or a move has retired the segment, and has set the end itself.
-        if state.place_of(segment).is_some() {
-            state.synced_end = state.synced_end.max(state.durable_end.min(*end));
-            log.list(&[Duty::HighWatermark]);
-        }
-    }
-    directory.mark_rows_changed();
-    Ok(())
 }

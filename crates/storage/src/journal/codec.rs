@@ -2,14 +2,9 @@
 //!
 //! Each frame begins at a multiple of [`BLOCK_BYTES`], so a torn write cannot damage an earlier frame.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use millrace_host::frame::{self, Format};
 use prost::Message;
-
-use super::JournalWrites;
-use crate::log::Log;
 
 const FORMAT: Format = Format(*b"JRNL");
 const BLOCK_BYTES: usize = 4096;
@@ -46,25 +41,9 @@ pub struct JournalEntry {
     pub run: u64,
 }
 
-/// The frame with these writes, filled with zeros up to a whole number of blocks.
-pub(super) fn encode(writes: &[(&Arc<Log>, &JournalWrites)]) -> Bytes {
-    let mut commit = Commit::default();
-    for (log, writes) in writes {
-        commit.entries.extend(writes.chunks.iter().map(|chunk| JournalEntry {
-            topic: log.topic().as_str().to_owned(),
-            partition: log.id().index,
-            key: writes.key,
-            base: chunk.segment.base.get(),
-            position: chunk.position,
-            batches: chunk.bytes.clone(),
-            run: log.context.options.runs.current,
-        }));
-    }
-    padded_frame(&commit)
-}
-
-fn padded_frame(commit: &Commit) -> Bytes {
-    let mut frame = Vec::from(FORMAT.encode(&commit.encode_to_vec()));
+/// The frame with these entries, filled with zeros up to a whole number of blocks.
+pub(super) fn encode(entries: Vec<JournalEntry>) -> Bytes {
+    let mut frame = Vec::from(FORMAT.encode(&Commit { entries }.encode_to_vec()));
     frame.resize(frame.len().next_multiple_of(BLOCK_BYTES), 0);
     frame.into()
 }
@@ -94,7 +73,7 @@ mod tests {
     }
 
     fn frame_of(entry: JournalEntry) -> Vec<u8> {
-        padded_frame(&Commit { entries: vec![entry] }).into()
+        encode(vec![entry]).into()
     }
 
     #[test]

@@ -117,7 +117,7 @@ impl Store {
                 store.remove_copies_in(directory, &topics, &keeps)?;
                 let mut emptied = Ok(());
                 if !Planted::ErasureKeepsJournal.is_here() {
-                    emptied = directory.journal.empty(directory);
+                    emptied = directory.journal.empty(&**directory);
                 }
                 let synced = emptied.and_then(|()| directory.sync_names());
                 synced.inspect_err(|error| directory.fail_if_broken(error))

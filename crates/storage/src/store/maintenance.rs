@@ -159,7 +159,7 @@ impl StoreInner {
         if directory.is_full() {
             directory
                 .journal
-                .empty(directory)
+                .empty(&**directory)
                 .unwrap_or_else(|error| directory.fail_if_broken(&error));
         }
         super::strays::maintain(directory, now);
@@ -256,7 +256,7 @@ impl StoreInner {
                 return;
             }
             if work.recovery_points {
-                let emptied = directory.journal.empty_if_quiet(directory);
+                let emptied = directory.journal.empty_if_quiet(&**directory);
                 emptied.unwrap_or_else(|error| directory.fail_if_broken(&error));
             }
             match checkpoints::write(directory, &duties).and_then(|()| directory.shrink_table()) {

@@ -281,7 +281,7 @@ fn lock_directory(
     // An encrypted segment takes no appends from a later process, so a replay could not write to it.
     let can_journal = can_sync_all && disk.keys_of(path).is_none();
     let directory = Directory {
-        journal: Journal::new(if can_journal { context.options.journal_bytes } else { 0 }),
+        journal: Journal::new(folder, if can_journal { context.options.journal_bytes } else { 0 }),
         context,
         path: path.to_owned(),
         id,

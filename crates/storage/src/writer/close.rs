@@ -27,7 +27,7 @@ impl Writer {
         }
 
         logs.iter().try_for_each(|log| self.complete(log))?;
-        self.directory.journal.empty(&self.directory)?;
+        self.directory.journal.empty(&*self.directory)?;
         self.sync_dirty_files()?;
         if !self.directory.can_sync_all {
             logs.iter().try_for_each(|log| log.folder().sync())?;

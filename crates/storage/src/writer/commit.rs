@@ -8,13 +8,13 @@ use std::time::Duration;
 use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, Planted};
 
-use super::syncs::{Unsynced, UnsyncedLog};
+use super::syncs::{JournalWrites, Unsynced, UnsyncedLog};
 use super::writeback::Treatment;
 use super::{Evictable, Writer, dirty_keys, manifest_key};
 use crate::checkpoints;
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::journal::{self, JournalUse, JournalWrites};
+use crate::journal::{self, JournalUse};
 use crate::log::key_indexer::completes_run;
 use crate::log::{Log, LogState, PendingWork, PendingWrite};
 use crate::names::{self, FileKind};
@@ -323,7 +323,7 @@ impl Writer {
         let last = &run[run.len() - 1];
         let end = last.position_after();
         let is_paced = durability == Durability::PageCache;
-        // Nobody reads these bytes soon, and their acknowledgement waits for the disk anyway.
+        // Consumers read from the leader, and the acknowledgement waits for the disk anyway.
         let needs_no_cache =
             last.followed && !is_paced && !self.context.options.followers_serve_reads;
         let is_first = self.uncached_writes < MAX_UNCACHED_WRITES;

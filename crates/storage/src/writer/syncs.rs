@@ -17,8 +17,9 @@ use tokio::time::Instant;
 use crate::checkpoints;
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
-use crate::journal::{JournalWrites, Journaled};
-use crate::log::{Log, MAX_QUEUED_BYTES, Waiter};
+use crate::journal::{JournalEntry, Journaled, JournaledLog};
+use crate::log::{Log, MAX_QUEUED_BYTES, PendingWrite, Waiter};
+use crate::space;
 
 /// Open files with unsynced bytes, by the number of their log and their base. A manifest has a negative one.
 pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
@@ -39,6 +40,14 @@ pub(super) struct UnsyncedLog {
     pub(super) unsynced_dir_entries: bool,
     /// The log's directory and its manifest have never been synced.
     pub(super) directory_unsynced: bool,
+}
+
+/// What one or more rounds have appended to the active segment of a log.
+pub(super) struct JournalWrites {
+    /// See [`crate::manifest::LogFacts::journal_key`].
+    pub(super) key: u64,
+    /// At least one.
+    pub(super) chunks: Vec<PendingWrite>,
 }
 
 /// What one or more rounds have written, and one group commit syncs.
@@ -133,7 +142,7 @@ fn start_checkpointer(directory: &Arc<Directory>) -> Worker<()> {
     let directory = Arc::downgrade(directory);
     host.essential_worker(&host.tasks, "log-journal", move |_: Vec<()>| {
         if let Some(directory) = directory.upgrade() {
-            directory.fail_on_error(directory.journal.checkpoint(&directory));
+            directory.fail_on_error(directory.journal.checkpoint(&*directory));
         }
     })
 }
@@ -154,6 +163,25 @@ impl SharedSyncs {
         self.directory.fail_on_error(journaled.and_then(|_| unsynced.sync(&self.directory)));
         self.syncing_bytes.store(0, Ordering::Relaxed);
         unsynced.report(&self.directory);
+    }
+}
+
+impl JournalWrites {
+    fn entries(&self, log: &Log) -> impl Iterator<Item = JournalEntry> {
+        self.chunks.iter().map(|chunk| JournalEntry {
+            topic: log.topic().as_str().to_owned(),
+            partition: log.id().index,
+            key: self.key,
+            base: chunk.segment.base.get(),
+            position: chunk.position,
+            batches: chunk.bytes.clone(),
+            run: log.context.options.runs.current,
+        })
+    }
+
+    fn journaled(&self, log: &Log) -> JournaledLog {
+        let PendingWrite { segment, end, .. } = &self.chunks[self.chunks.len() - 1];
+        JournaledLog { number: log.number, log: log.weak(), segment: segment.clone(), end: *end }
     }
 }
 
@@ -194,10 +222,14 @@ impl Unsynced {
         let writes = Vec::from_iter(writes);
         let mut saves_sync = writes.len() > 1 && !self.syncs_all(directory);
         saves_sync &= !Planted::AckBeforeSync.is_here();
-        let journaled = match saves_sync && !directory.is_offline() {
-            true => directory.journal.write(directory, &writes)?,
-            false => Journaled::No,
-        };
+        let journal = &directory.journal;
+        let mut journaled = Journaled::No;
+        if saves_sync && journal.fits_into(space::spare_bytes(directory)) && !directory.is_offline()
+        {
+            let entries = writes.iter().flat_map(|(log, writes)| writes.entries(log)).collect();
+            let logs = writes.iter().map(|(log, writes)| writes.journaled(log)).collect();
+            journaled = journal.write(directory, entries, logs)?;
+        }
         if journaled == Journaled::No {
             self.logs.values_mut().for_each(|unsynced| unsynced.journal = None);
         }
