@@ -266,6 +266,7 @@ impl Directory {
     pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
         self.file_system_syncs.run(&self.path, || {
             let closings = self.closed_unsynced.lock().closings();
+            self.journal.note_file_system_sync();
             self.root.sync_filesystem()?;
             self.closed_unsynced.lock().note_synced(closings);
             Ok(())

@@ -88,6 +88,8 @@ pub(crate) struct Journal {
     other: Mutex<JournalFile>,
     /// The number of logs in both files. A log in both counts twice.
     logs: AtomicUsize,
+    /// The number of logs in all frames since the last sync of the file system.
+    recent_logs: AtomicUsize,
     /// The files have changed places since the last call of [`Journal::empty_if_quiet`].
     has_switched: AtomicBool,
 }
@@ -149,7 +151,8 @@ impl JournalFile {
 }
 
 impl Journal {
-    /// A journal of at most `bytes` in both files together. [`replay`] has removed the files of an earlier run.
+    /// A journal of at most `bytes` in both files together. [`replay`] must remove the files of an earlier run
+    /// before any other call. A directory whose replay fails is not used at all.
     pub(crate) fn new(root: Folder, bytes: u64) -> Journal {
         let [current, other] = JOURNAL_FILES.map(JournalFile::missing);
         Journal {
@@ -159,6 +162,7 @@ impl Journal {
             current,
             other,
             logs: AtomicUsize::new(0),
+            recent_logs: AtomicUsize::new(0),
             has_switched: AtomicBool::new(false),
         }
     }
@@ -169,7 +173,12 @@ impl Journal {
 
     /// About how many segments a sync of the file system would have to write for the journal.
     pub(crate) fn unsynced_logs(&self) -> usize {
-        self.logs.load(Ordering::Relaxed)
+        self.logs.load(Ordering::Relaxed).min(self.recent_logs.load(Ordering::Relaxed))
+    }
+
+    /// A sync of the file system begins, which writes all segments.
+    pub(crate) fn note_file_system_sync(&self) {
+        self.recent_logs.store(0, Ordering::Relaxed);
     }
 
     /// Whether the journal may be used while so many bytes are free. It must not take the room that the logs need,
@@ -202,6 +211,7 @@ impl Journal {
             Err(StorageError::NoSpace) => return Ok(Journaled::No),
             Err(error) => return Err(error),
         }
+        self.recent_logs.fetch_add(logs.len(), Ordering::Relaxed);
         let before = current.logs.len();
         current.logs.extend(logs.into_iter().map(|log| (log.number, log)));
         self.logs.fetch_add(current.logs.len() - before, Ordering::Relaxed);

@@ -193,17 +193,23 @@ async fn logs_that_roll_together_share_their_syncs() {
     let sim = SimDisk::new(1);
     let broker = Broker::start(&sim).await;
     let mut logs = Vec::new();
-    for index in 0..20 {
+    for index in 0..200 {
         let log = broker.log(index).await;
-        log.reconfigure(LogSettings { segment_bytes: batch(0).bytes().len() as u64, ..settings() });
-        append(&log, batch(0));
+        let segment_bytes = 2 * batch(0).bytes().len() as u64;
+        log.reconfigure(LogSettings { segment_bytes, ..settings() });
         logs.push(log);
     }
-    pause().await;
-    let syncs = sim.syncs();
-    logs.iter().for_each(|log| _ = append(log, batch(1)));
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!(sim.syncs() - syncs, 2, "one for the manifests, and one for the batches");
+    // The second batch of each log goes into the journal.
+    for seed in 0..2 {
+        logs.iter().for_each(|log| _ = append(log, batch(seed)));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for (number, round) in logs.chunks(8).enumerate() {
+        let syncs = sim.syncs();
+        round.iter().for_each(|log| _ = append(log, batch(2)));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(sim.syncs() - syncs, 2, "round {number}: the manifests, and then the batches");
+    }
     let after_power_cut = Broker::start(&sim.synced_copy()).await;
     for (index, log) in (0..).zip(&logs) {
         assert_eq!(after_power_cut.log(index).await.bounds().log_end, log.bounds().log_end);

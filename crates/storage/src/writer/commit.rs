@@ -238,8 +238,9 @@ impl Writer {
         let has_rolled = |log: &&Arc<Log>| !log.state().pending.closing.is_empty();
         let rolled = Vec::from_iter(logs.values().filter(has_rolled));
         let is_relaxed = rolled.iter().any(|log| log.durability() == Durability::PageCache);
-        if !self.directory.prefers_sync_all(rolled.len(), is_relaxed) || self.directory.is_offline()
-        {
+        // A roll leads to the syncs of a manifest, two segments and a folder.
+        let is_quicker = self.directory.prefers_sync_all(4 * rolled.len(), is_relaxed);
+        if rolled.len() < 2 || !is_quicker || self.directory.is_offline() {
             return ListedSegments::new();
         }
         let list = |log: &Arc<Log>| {
