@@ -1,7 +1,7 @@
 //! A disk below the encrypting one, which sees every byte that a process tries to write. So it also sees
 //! what a crash, a truncation or a removal hides from a look at the files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,6 +30,8 @@ pub struct Writes {
     pub readable: Vec<String>,
     /// The writes with known values by processes without keys.
     pub plain_values: u64,
+    /// What processes without keys have written to segments: the broker, the file, the position and the bytes.
+    plain: BTreeSet<(i32, PathBuf, u64, Bytes)>,
 }
 
 impl Writes {
@@ -73,6 +75,24 @@ impl WatchedDisk {
 }
 
 impl WatchedFile {
+    /// Whether a process with keys repeats exactly what one without keys has written here. The replay of a journal
+    /// does that, before the directory gets its keys.
+    fn repeats_plain_write(&self, bufs: &[Bytes], offset: u64) -> bool {
+        let Process { broker, has_keys, writes } = &*self.process;
+        let plain = &mut writes.lock().plain;
+        let mut position = offset;
+        let mut is_repeated = *has_keys;
+        for buf in bufs {
+            let write = (*broker, self.path.clone(), position, buf.clone());
+            position += buf.len() as u64;
+            is_repeated = is_repeated && plain.contains(&write);
+            if !has_keys && self.path.extension().is_some_and(|suffix| suffix == "log") {
+                plain.insert(write);
+            }
+        }
+        is_repeated
+    }
+
     fn watch(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let Process { broker, has_keys, writes } = &*self.process;
         let place = || format!("{} on broker {broker}", self.path.display());
@@ -167,7 +187,9 @@ impl Disk for WatchedDisk {
 
 impl DiskFile for WatchedFile {
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
-        self.watch(&bufs.concat(), offset)?;
+        if !self.repeats_plain_write(bufs, offset) {
+            self.watch(&bufs.concat(), offset)?;
+        }
         self.inner.write_at(bufs, offset)
     }
 
