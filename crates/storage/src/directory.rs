@@ -36,8 +36,8 @@ use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
 /// From this number of files on, one sync of the file system replaces a sync of each file. Each
-/// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
-/// measured. syncfs commits it once, but also writes the data of other programs on the file system
+/// fdatasync of a file that grew commits the file system's own journal, which took 0.2 to 1 ms on the
+/// disks we measured. syncfs commits it once, but also writes the data of other programs on the file system
 /// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
 /// gave twice the commits of 8, and 2 gave no more than 4.
 const SYNC_ALL_FROM: usize = 4;

@@ -273,7 +273,11 @@ impl Journal {
         }
         if let Some(file) = other.file.take() {
             // Otherwise records of an earlier round through the file could stay at its end for long.
-            file.set_len(other.position)?;
+            match file.set_len(other.position) {
+                // btrfs needs free space for this. The old frames then stay until the file is removed.
+                Ok(()) | Err(StorageError::NoSpace) => {}
+                Err(error) => return Err(error),
+            }
         }
         if then == Afterwards::Remove && self.root.disk.exists(&self.root.path.join(other.name)) {
             self.root.remove(other.name)?;

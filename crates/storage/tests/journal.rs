@@ -418,6 +418,23 @@ fn a_disk_without_room_for_the_journal_still_takes_writes() {
     });
 }
 
+/// btrfs needs free space even to shorten a file.
+#[test]
+fn a_checkpoint_without_space_to_shorten_its_file_is_no_failure() {
+    simulate(async {
+        let mut machine = Machine::after(0, &[Small; 4]).await;
+        let [full_file] = Vec::from_iter(journal_of(&machine.sim).into_keys()).try_into().unwrap();
+        let no_space = DiskFault::permanent(DiskOperation::Write, &full_file);
+        machine.sim.inject(DiskFault { errno: 28, ..no_space });
+        machine.take(Small).await.unwrap();
+        assert_eq!(journal_of(&machine.sim).len(), 2);
+        machine.take(Rest).await.unwrap();
+        assert!(!machine.logs[0].is_offline());
+        assert_eq!(journal_of(&machine.sim), Files::new());
+        assert!(machine.survives_power_cut().await);
+    });
+}
+
 #[test]
 fn the_journal_leaves_the_space_of_a_small_disk_to_the_logs() {
     for (spare_bytes, has_journal) in [(JOURNAL_BYTES, false), (3 * JOURNAL_BYTES, true)] {

@@ -295,13 +295,13 @@ impl Writer {
 
     /// Writes the edit that a round needs. The edit for a new segment is synced at once. So no crash leaves a
     /// segment that the manifest lacks, and a start that finds one knows that the manifest is an older copy.
-    fn edit_manifest(&mut self, log: &Log, has_rolled: bool) -> Result<(), StorageError> {
+    fn edit_manifest(&mut self, log: &Log, must_sync_now: bool) -> Result<(), StorageError> {
         let edited = log.with_manifest(
             |state| Ok(log.manifest_of(state)),
             |file, folder, wanted| Ok(file.edit(folder, wanted)?.zip(Some(file.rewrites))),
         );
         let Some((file, rewrites)) = edited? else { return Ok(()) };
-        if has_rolled {
+        if must_sync_now {
             return file.sync().map_err(|error| Writer::fatal(error, log));
         }
         self.dirty.entry(manifest_key(log, rewrites)).or_insert(file.handle);
