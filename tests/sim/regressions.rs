@@ -337,6 +337,10 @@ const BUGS: &[(&str, Guard)] = &[
             "a_damaged_follower_obeys_a_sound_leader_whose_log_differs",
         ),
     ),
+    (
+        "a move wrote indexes for an empty segment, which has no file",
+        Test("storage/tests/moving.rs", "a_move_leaves_no_index_for_a_segment_without_a_file"),
+    ),
 ];
 
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.

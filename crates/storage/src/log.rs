@@ -45,6 +45,7 @@ use crate::manifest::file::ManifestFile;
 use crate::names::LogName;
 use crate::producers::{Admissions, ProducerInfo};
 use crate::read_plan::ReadPlan;
+use crate::segment::Segment;
 use crate::settings::LogSettings;
 use crate::writer::{Job, Reply, Restart};
 
@@ -525,9 +526,11 @@ impl Log {
     }
 
     /// Writes the unwritten index entries of a segment; only the writer calls this. The files exist
-    /// afterwards, even if they are empty. Does nothing if the segment is gone.
+    /// afterwards, even if they are empty. An empty segment gets none, since it may have no file itself. Does
+    /// nothing if the segment is gone.
     pub(crate) fn write_index(&self, base: Offset) -> Result<(), StorageError> {
-        let index = self.state().segment_mut(base).map(|segment| segment.index.clone());
+        let index_of = |segment: &mut Segment| (segment.size > 0).then(|| segment.index.clone());
+        let index = self.state().segment_mut(base).and_then(index_of);
         if let Some(index) = index.filter(|index| index.written_offsets != ALL_IN_FILE) {
             index.write(&self.folder(), base)?;
             if let Some(segment) = self.state().segment_mut(base) {

@@ -135,6 +135,29 @@ async fn a_moved_log_keeps_its_start_and_epochs_without_the_replica_table() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_leaves_no_index_for_a_segment_without_a_file() {
+    let sim = SimDisk::new(1);
+    let (options, host, _) = two(&sim);
+    let (store, _) = Store::open(options).await.unwrap();
+    let log = made(&store).await;
+    append(&log, batch(0));
+    log.make_durable().await.unwrap();
+    // The new segment gets its file with its first batch.
+    assert!(log.close_active_segment());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    store.move_log(log.id(), Path::new(B)).unwrap();
+    moved(&store).await;
+    let entries = sim.mount().list(&Path::new(B).join("t-0")).unwrap();
+    let names = Vec::from_iter(entries.into_iter().map(|entry| entry.name));
+    let has = |suffix| names.contains(&format!("{:020}.{suffix}", 3));
+    assert_eq!(["log", "index", "timeindex"].map(has), [false; 3]);
+
+    append(&log, batch(1));
+    log.make_durable().await.unwrap();
+    check(&log, &host, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_power_cut_at_any_step_of_a_move_loses_nothing() {
     let mut places = [0, 0];
     let mut in_both = 0;
