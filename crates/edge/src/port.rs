@@ -43,21 +43,34 @@ pub struct Port {
 pub struct PortTls(Arc<Stores>);
 
 impl PortNames {
-    /// Whether the settings give a key for this port.
+    /// Whether the settings give this port a key of its own.
     pub fn has_key(&self, lookup: Lookup<'_>) -> bool {
-        let is_given =
-            |name| lookup(&format!("{}{name}", self.prefix)).is_some_and(|value| !value.is_empty());
-        is_given("ssl.keystore.location") || is_given("ssl.keystore.key")
+        has_key(lookup, self.prefix)
     }
 
-    /// The sentence for a key without TLS, or TLS without a key.
+    /// The sentence for a key of this port without TLS.
     pub fn key_mismatch(&self) -> String {
         let PortNames { setting, prefix, scheme, .. } = self;
         format!(
-            "{scheme}s:// in {setting} and a key in {prefix}ssl.keystore.location or \
-             {prefix}ssl.keystore.key need each other; set both or neither."
+            "{prefix}ssl.keystore.* sets a key, but {setting} does not use {scheme}s://; set both or neither."
         )
     }
+
+    /// What stands before `ssl.` in the settings of the port's key. Without a key of its own, the port has the broker's.
+    fn key_prefix(&self, lookup: Lookup<'_>) -> Result<&'static str, String> {
+        let PortNames { setting, prefix, scheme, .. } = *self;
+        [prefix, ""].into_iter().find(|prefix| has_key(lookup, prefix)).ok_or_else(|| {
+            format!(
+                "{scheme}s:// in {setting} needs a key; set {prefix}ssl.keystore.location, or give \
+                 the broker a key store in ssl.keystore.location."
+            )
+        })
+    }
+}
+
+fn has_key(lookup: Lookup<'_>, prefix: &str) -> bool {
+    let is_given = |name| lookup(&format!("{prefix}{name}")).is_some_and(|value| !value.is_empty());
+    is_given("ssl.keystore.location") || is_given("ssl.keystore.key")
 }
 
 impl Port {
@@ -66,15 +79,13 @@ impl Port {
     /// # Errors
     /// A sentence for the operator.
     pub fn read(names: &'static PortNames, lookup: Lookup<'_>) -> Result<Port, String> {
-        let PortNames { setting, scheme, prefix, .. } = names;
+        let PortNames { setting, scheme, .. } = names;
         let parsed = lookup(setting).and_then(|url| parse(scheme, url));
         let (has_tls, host, number) = parsed.ok_or_else(|| {
             format!("{setting} must be {scheme}://HOST:PORT or {scheme}s://HOST:PORT.")
         })?;
-        if has_tls && !names.has_key(lookup) {
-            return Err(names.key_mismatch());
-        }
-        let key = has_tls.then(|| StoreSettings::read(lookup, prefix, "ssl.key"));
+        let prefix = has_tls.then(|| names.key_prefix(lookup)).transpose()?;
+        let key = prefix.map(|prefix| StoreSettings::read(lookup, prefix, "ssl.key"));
         Ok(Port { names, host: host.to_owned(), number, key })
     }
 

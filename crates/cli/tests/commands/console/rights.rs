@@ -39,13 +39,10 @@ fn launch(url: &str, listener: &str, more: &str) -> Node {
     Node::launch(1, &[controller], &properties)
 }
 
-fn start_with_https(listener: &str) -> (Node, Browser) {
+/// Without a `key` of its own, the console has that of the broker.
+fn start_with_https(listener: &str, key: &str) -> (Node, Browser) {
     let port = ports::free();
-    let key = format!(
-        "millrace.console.ssl.keystore.location={STORES}/node.jks
-         millrace.console.ssl.keystore.password=store-secret"
-    );
-    let mut node = launch(&format!("https://127.0.0.1:{port}"), listener, &key);
+    let mut node = launch(&format!("https://127.0.0.1:{port}"), listener, key);
     node.wait_logged("Kafka Server started");
     let authority = format!("{STORES}/ca.pem");
     let trust = |name: &str| match name {
@@ -79,7 +76,11 @@ fn acl(permission: &str, user: &str, operation: &str, host: &str) -> Value {
 
 #[tokio::test]
 async fn the_brokers_decide_by_the_login_of_the_person() {
-    let (mut node, stranger) = start_with_https("LOGIN");
+    let key = format!(
+        "millrace.console.ssl.keystore.location={STORES}/node.jks
+         millrace.console.ssl.keystore.password=store-secret"
+    );
+    let (mut node, stranger) = start_with_https("LOGIN", &key);
     assert_eq!(stranger.get("session").await["logged_in"], false);
     stranger.fails("cluster", Value::Null, "login").await;
     stranger.fails("topics/create", json!({"topic": "orders"}), "login").await;
@@ -155,18 +156,21 @@ async fn check_acls_by_host(admin: &Browser, alice: &Browser) {
 
 #[tokio::test]
 async fn no_certificate_is_lent_to_a_visitor() {
-    let (_node, visitor) = start_with_https("SSL");
+    let (_node, visitor) = start_with_https("SSL", "");
     assert_eq!(visitor.get("cluster").await["operations"], json!([]));
     visitor.fails("topics/create", json!({"topic": "orders"}), "denied").await;
 }
 
 #[test]
 fn unsafe_settings_end_the_start() {
+    const OWN_KEY: &str = "millrace.console.ssl.keystore.location=missing.jks";
     for (url, listener, more, words) in [
         ("http://0.0.0.0:0", "LOGIN", "", "passwords without TLS"),
         ("http://127.0.0.1:0", "", "", "one of SSL, LOGIN"),
         ("http://127.0.0.1:0", "SSL", "ssl.client.auth=required", "cannot log a person in"),
-        ("https://127.0.0.1:0", "LOGIN", "", "set both or neither"),
+        ("http://127.0.0.1:0", "LOGIN", OWN_KEY, "set both or neither"),
+        // The broker's key does not stand in for a key that is wrong.
+        ("https://127.0.0.1:0", "LOGIN", OWN_KEY, "Check millrace.console.ssl."),
         ("", "LOGIN", "millrace.console.read.only=true", "millrace.console.read.only"),
     ] {
         let mut node = launch(url, listener, more);
