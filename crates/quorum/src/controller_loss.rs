@@ -24,6 +24,8 @@ pub struct Outage {
     pub without_metadata: BTreeSet<BrokerId>,
     /// The other voters.
     pub sound: BTreeSet<BrokerId>,
+    /// Whether some voters answer, and none of them has been in a cluster.
+    pub is_new_cluster: bool,
 }
 
 impl Outage {
@@ -53,6 +55,7 @@ impl Outage {
         let is_unformed = log.is_unformed() && hellos.iter().all(|hello| hello.is_unformed);
         if is_unformed && !member.standing.has_lost_metadata() {
             outage.sound.append(&mut outage.without_metadata);
+            outage.is_new_cluster = !outage.sound.is_empty();
         }
         outage
     }
@@ -71,6 +74,14 @@ impl Outage {
 
 impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_new_cluster && !self.silent.is_empty() {
+            return write!(
+                f,
+                "a new cluster waits for all of its initial controllers, and cannot reach {}; check \
+                 that every controller runs, is reachable, and was formatted with the same cluster id",
+                named(&self.silent)
+            );
+        }
         write!(f, "no majority of the controllers answers")?;
         if !self.without_metadata.is_empty() {
             let verb = if self.without_metadata.len() == 1 { "runs" } else { "run" };

@@ -237,6 +237,23 @@ fn a_controller_that_no_majority_answers_refuses_requests() {
 }
 
 #[test]
+fn a_new_cluster_says_that_it_waits_for_its_last_controller() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
+    trace();
+    let mut cluster = Cluster::new(3, 3);
+    (1..=2).for_each(|id| cluster.start(id).unwrap());
+    until("both nodes to say so", || {
+        let lines = logged(&["a new cluster waits for all", "cannot reach controller 3;"]);
+        (lines.len() == 2).then_some(())
+    });
+    assert_eq!(logged(&["quorum recover"]), [""; 0]);
+    cluster.start(3).unwrap();
+    cluster.wait_for_controller();
+}
+
+#[test]
 fn every_node_knows_and_logs_that_no_majority_answers() {
     if crate::cluster::passed_in_own_process() {
         return;
