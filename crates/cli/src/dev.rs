@@ -42,16 +42,16 @@ const GATEWAY_PORT_STEP: u16 = 100;
 pub struct DevArgs {
     #[command(subcommand)]
     verb: Option<control::Verb>,
-    /// How many brokers
+    /// The number of brokers
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(NODES))]
     nodes: u16,
     /// The first broker's port; the others follow
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT, value_parser = value_parser!(u16).range(FIRST_PORTS))]
     port: u16,
-    /// Where the data are [default: ~/.local/share/millrace-dev]
+    /// The data directory [default: ~/.local/share/millrace-dev]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Begin with empty data
+    /// Delete the data of an earlier run first
     #[arg(long)]
     fresh: bool,
     /// The web console's port [default: 8092; a free one if that is taken, or with another --port]
@@ -60,8 +60,8 @@ pub struct DevArgs {
     /// Run without the web console
     #[arg(long, conflicts_with = "console_port")]
     no_console: bool,
-    /// Run without the gateways for HTTP and MQTT, and without the port of the schema registry. They take
-    /// the ports 8082, 1883 and 8081, at each further broker 100 more, or free ones
+    /// Run without the gateways for HTTP and MQTT, and without the port of the schema registry. Otherwise broker 1 uses
+    /// the ports 8082, 1883 and 8081, and each further broker adds 100
     #[arg(long)]
     no_gateways: bool,
     /// The schema registry's port at the first broker [default: 8081; a free one if that is taken, or with another --port]

@@ -1,4 +1,4 @@
-//! `millrace dev kill`, `revive` and `status`: commands for a cluster that runs in another terminal.
+//! `millrace dev kill`, `revive`, `status` and `stop`: commands for a cluster that runs in another terminal.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use millrace_command_support::failure::Failure;
 
 use super::folder::{BrokerFolder, Request, at};
 use super::leaders::{self, View};
-use super::limits::{LOCK_LIMIT, START_LIMIT, wait_until};
+use super::limits::{LOCK_LIMIT, START_LIMIT, STOP_LIMIT, wait_until};
 use super::running::{self, Cluster};
 use super::welcome;
 use crate::gateways::HTTP_ANNOUNCEMENT;
@@ -23,6 +23,8 @@ pub enum Verb {
     Revive(BrokerChoice),
     /// Show the brokers of the running cluster
     Status(ClusterChoice),
+    /// Stop the running cluster, and keep its data
+    Stop(ClusterChoice),
 }
 
 /// Which broker a command is for.
@@ -54,6 +56,7 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
             let (cluster, broker) = choice.find()?;
             revive(&cluster, &broker).await
         }
+        Verb::Stop(choice) => stop(&choice.find()?).await,
         Verb::Status(choice) => {
             let cluster = choice.find()?;
             println!("Data in {}\n", cluster.directory.display());
@@ -64,6 +67,16 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
             Ok(())
         }
     }
+}
+
+async fn stop(cluster: &Cluster) -> Result<(), Failure> {
+    ask(cluster, &BrokerFolder::new(&cluster.directory, 1), Request::Stop).await?;
+    // The supervisor first waits for a clean shutdown, and then kills the remaining brokers.
+    if !wait_until(2 * STOP_LIMIT, || Cluster::at(&cluster.directory).is_none()).await {
+        return Err(Failure::new("millrace dev has not stopped; look at its terminal"));
+    }
+    println!("Stopped the cluster. Its data stays in {}.", cluster.directory.display());
+    Ok(())
 }
 
 async fn kill(cluster: &Cluster, broker: &BrokerFolder) -> Result<(), Failure> {

@@ -46,6 +46,8 @@ pub enum Request {
     Kill,
     /// Start the broker.
     Revive,
+    /// Stop the whole cluster. The file is in the folder of broker 1.
+    Stop,
 }
 
 impl BrokerFolder {
@@ -94,6 +96,7 @@ impl BrokerFolder {
         self.path.join(match request {
             Request::Kill => "kill-requested",
             Request::Revive => "revive-requested",
+            Request::Stop => "stop-requested",
         })
     }
 
@@ -110,6 +113,7 @@ impl BrokerFolder {
         fs::write(&file, properties).map_err(|error| at(&file, &error))?;
         self.remove_request(Request::Kill);
         self.remove_request(Request::Revive);
+        self.remove_request(Request::Stop);
         let formatted = broker_command(&std::env::current_exe()?)
             .args(["format", "--ignore-formatted", "-t", cluster_id, "-c"])
             .arg(&file)

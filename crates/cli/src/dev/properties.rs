@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use super::folder::BrokerFolder;
 use super::running::Cluster;
 
-/// The distance from a broker's client port to its controller port.
-const CONTROLLER_PORTS_FROM: u16 = 10_000;
+/// The distance from a broker's client port to its controller port. With 10,000, the default cluster would
+/// take the ports of `docker-compose.yml`.
+const CONTROLLER_PORTS_FROM: u16 = 10_100;
 /// The distance from a broker's client port to its port for health and metrics.
 const HTTP_PORTS_FROM: u16 = 20_000;
 

@@ -62,10 +62,15 @@ impl Supervisor {
         futures::future::try_join_all(waits).await.map(drop)
     }
 
-    /// Follows the brokers and serves requests. It fails when all brokers have ended, unless one waits
+    /// Follows the brokers and serves requests, until `millrace dev stop`. It fails when all brokers have ended, unless one waits
     /// for `millrace dev revive`.
     pub async fn watch(&mut self) -> Result<(), Failure> {
         loop {
+            let first = &self.brokers[0].folder;
+            if first.request_file(Request::Stop).exists() {
+                first.remove_request(Request::Stop);
+                return Ok(());
+            }
             for broker in &mut self.brokers {
                 broker.follow();
                 broker.serve_requests(&self.binary).await;
