@@ -3,7 +3,7 @@
 
 The mirror logs in to both, with no more rights than docs/operate/mirrors.md names. librdkafka writes and reads.
 """
-import os, re, signal, struct, subprocess, time, urllib.error
+import json, os, re, signal, struct, subprocess, time, urllib.error
 from pathlib import Path
 
 from mirror_sites import JAAS, QUIET, SCRAM, Site, copied, get, metrics, mirror_of, run_cases, send
@@ -53,6 +53,7 @@ def a_move_and_the_return(old: Site, new: Site) -> None:
     mirror.do("wait")
     mirror.start("--metrics", address)
     until("two processes run", lambda: mirror.do("describe")["processes"] == 2)
+    assert [row["processes"] for row in json.loads(new.do("mirror list -o json"))] == [2]
     mirror.kill_oldest()
     old.do("topics --alter --topic move --partitions 3")
     old.do("configs --alter --topic move --add-config max.message.bytes=555555")

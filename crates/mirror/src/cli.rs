@@ -1,6 +1,7 @@
 //! The command line of `millrace mirror`, and its file.
 
 mod http;
+mod list;
 mod print;
 
 use std::path::PathBuf;
@@ -22,11 +23,11 @@ use crate::mirror::Mirror;
 use crate::process::Process;
 use crate::settings::Settings;
 
-/// Follow another cluster at the same offsets, and move from it.
+/// Copy another cluster at the same offsets, or migrate from it.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The file names the mirror, and has at least source.bootstrap.servers. It may have source.* and \
-target.* (properties of the two clients), topics, exclude, groups, groups.exclude, acls, quotas, prefix, topic.SETTING, \
+    after_help = "FILE is a properties file that must set source.bootstrap.servers. It may also set source.* and \
+target.* (client properties for the two clusters), topics, exclude, groups, groups.exclude, acls, quotas, prefix, topic.SETTING, \
 replication.factor, interval.ms and name."
 )]
 pub struct MirrorArgs {
@@ -38,9 +39,11 @@ pub struct MirrorArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Check addresses, settings and permissions, show what will not move, and change nothing
+    /// List the mirrors that copy into this cluster
+    List(Bootstrap),
+    /// Check addresses, settings and permissions, and show what will not be copied; changes nothing
     Check(File),
-    /// Copy until it is stopped; several processes share the work
+    /// Copy records and group offsets until stopped; several processes share the work
     Run {
         #[command(flatten)]
         file: File,
@@ -50,11 +53,11 @@ enum Verb {
     },
     /// Show the state and the lag of topics and groups
     Describe(Look),
-    /// Wait until the topics have caught up, or until a group can start here
+    /// Wait until the topics have caught up, or until a group can start on the target
     Wait {
         #[command(flatten)]
         look: Look,
-        /// Wait until this group has stopped at the source and has its offsets here; may be repeated
+        /// Wait until this group has stopped at the source and has its offsets on the target; may be repeated
         #[arg(long, value_name = "ID")]
         group: Vec<String>,
         /// Give up after this time [default: never]
@@ -64,31 +67,31 @@ enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Let topics take records here, once they have all of the source's
+    /// Make mirrored topics writable, after all records of the source are copied
     Promote {
         #[command(flatten)]
         change: Change,
-        /// How long the source must have taken no record
+        /// How long the source must have received no record
         #[arg(long, value_name = "MS", default_value_t = 5_000)]
         quiet_ms: u32,
-        /// Go on although a topic may lack a tombstone or old records, or a listed topic does not exist
+        /// Continue even if a topic may lack a tombstone or old records, or a listed topic does not exist
         #[arg(long)]
         force: bool,
         /// Change nothing: list all obstacles, the topics that still receive records, and the groups that still run at the source
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let topics take records here at once, without the source and what was not copied
+    /// Make mirrored topics writable at once when the source is lost; records that were not copied are missing
     Failover(Change),
-    /// Make topics that exist here mirrors; they refuse producers from then on
+    /// Turn existing topics of the target into mirrored topics, which refuse producers
     #[command(alias = "adopt")]
     Demote {
         #[command(flatten)]
         change: Change,
-        /// Call a swap off: the topics take records here again, unless the source has promoted its own
+        /// Cancel a swap: the topics become writable again, unless the source has promoted its copies
         #[arg(long)]
         undo: bool,
-        /// Go on although the source keeps fewer records, or its mirror is not ready for a swap
+        /// Continue even if the source keeps fewer records, or its mirror is not ready for a swap
         #[arg(long, conflicts_with = "undo")]
         force: bool,
     },
@@ -104,7 +107,7 @@ enum Verb {
 
 #[derive(Args, Debug)]
 struct File {
-    /// The mirror's properties
+    /// The mirror's properties file
     file: PathBuf,
     #[command(flatten)]
     bootstrap: Bootstrap,
@@ -114,10 +117,10 @@ struct File {
 struct Look {
     #[command(flatten)]
     file: File,
-    /// Only the topics whose whole name here matches; may be repeated
+    /// Only the topics whose whole name on the target matches; may be repeated
     #[arg(long, value_name = "REGEX")]
     topic: Vec<String>,
-    /// Leave out the topics whose whole name here matches; may be repeated
+    /// Leave out the topics whose whole name on the target matches; may be repeated
     #[arg(long, value_name = "REGEX")]
     exclude: Vec<String>,
 }
@@ -126,10 +129,10 @@ struct Look {
 struct Change {
     #[command(flatten)]
     file: File,
-    /// The topics whose whole name here matches; may be repeated
+    /// The topics whose whole name on the target matches; may be repeated
     #[arg(long, value_name = "REGEX", required = true)]
     topic: Vec<String>,
-    /// Leave out the topics whose whole name here matches; may be repeated
+    /// Leave out the topics whose whole name on the target matches; may be repeated
     #[arg(long, value_name = "REGEX")]
     exclude: Vec<String>,
     /// Stop waiting after this time
@@ -147,6 +150,7 @@ pub fn run(args: &MirrorArgs, begin_log: fn()) -> Result<(), Failure> {
 
 async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
     match verb {
+        Verb::List(bootstrap) => Box::pin(list::run(bootstrap, output)).await?,
         Verb::Check(file) => {
             return print::outlook(output, &Box::pin(commands::check(&*file.open()?)).await?);
         }

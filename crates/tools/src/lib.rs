@@ -62,14 +62,14 @@ verbs! {
     Consume(consume::ConsumeArgs) => consume::run,
     /// Print the newest record of a key, or its history
     Get(get::GetArgs) => get::run,
-    /// List, describe or delete groups of consumers, or move their offsets
+    /// List, describe or delete consumer groups, or reset their offsets
     #[command(alias = "consumer-groups")]
     Groups(groups::GroupsArgs) => groups::run,
-    /// Make a queue with its dead-letter topic, look at it, or send dead letters back
+    /// Create, list, describe or delete queues, or retry their dead letters
     Queue(queue::QueueArgs) => queue::run,
-    /// List, print, register, check or delete schemas, or adopt those of another registry
+    /// List, print, register, check or delete schemas, or import another registry
     Schemas(schemas::SchemasArgs) => schemas::run,
-    /// List, describe or delete share groups, or move their start offsets
+    /// List, describe or delete share groups, or reset their start offsets
     ShareGroups(groups::ShareGroupsArgs) => groups::run_share,
     /// Take records from a queue, and print them
     ConsoleShareConsumer(consume::ShareConsumeArgs) => consume::run_share,
@@ -80,11 +80,11 @@ verbs! {
     /// Delete the oldest records of partitions
     #[command(alias = "delete-records")]
     Records(records::RecordsArgs) => records::run,
-    /// Remove all records of a key from every replica and from the tier
+    /// Remove all records of a key from every replica and from tiered storage
     Erase(erase::EraseArgs) => erase::run,
-    /// Take the store of tiered topics over after a recovery, attach topics from it, or give it up
+    /// Recover tiered topics from object storage, or stop using an object store
     Tier(tier::TierArgs) => tier::run,
-    /// Print which API versions each broker speaks
+    /// Print which API versions each broker supports
     #[command(alias = "broker-api-versions")]
     ApiVersions(api_versions::ApiVersionsArgs) => api_versions::run,
     /// Write records, and report throughput and latency
@@ -95,7 +95,7 @@ verbs! {
     ShareConsumerPerfTest(consumer_perf::SharePerfArgs) => consumer_perf::run_share,
     /// Measure the time from writing a record to reading it
     E2eLatency(e2e_latency::E2eLatencyArgs) => e2e_latency::run,
-    /// Write rising numbers, and print the outcome of each as JSON
+    /// Write increasing numbers, and print the outcome of each as JSON
     VerifiableProducer(verifiable::producer::VerifiableProducerArgs) => verifiable::producer::run,
     /// Read a topic in a group, and print each event as JSON
     VerifiableConsumer(verifiable::consumer::VerifiableConsumerArgs) => verifiable::consumer::run,
@@ -103,7 +103,7 @@ verbs! {
     VerifiableShareConsumer(verifiable::share_consumer::VerifiableShareConsumerArgs) => verifiable::share_consumer::run,
     /// Check that all replicas of topics have the same records
     ReplicaVerification(replica_verification::ReplicaVerificationArgs) => replica_verification::run,
-    /// Find replicas that lack acknowledged records, and have them copied again
+    /// Find replicas that lack acknowledged records, and repair them
     Replicas(replicas::ReplicasArgs) => replicas::run,
     /// Describe or alter settings, quotas and SCRAM credentials
     Configs(configs::ConfigsArgs) => configs::run,
@@ -113,9 +113,9 @@ verbs! {
     DelegationTokens(delegation_tokens::DelegationTokensArgs) => delegation_tokens::run,
     /// Move replicas between brokers or log directories
     ReassignPartitions(reassign_partitions::ReassignArgs) => reassign_partitions::run,
-    /// Take brokers out of a cluster
+    /// List brokers, or remove them from a cluster
     Broker(moves::drain::BrokerArgs) => moves::drain::run,
-    /// Even out the replicas, leaders and bytes of the brokers
+    /// Balance replicas, leaders and disk usage across the brokers
     Rebalance(moves::rebalance::MoveArgs) => moves::rebalance::run,
     /// Elect leaders of partitions
     LeaderElection(leader_election::LeaderElectionArgs) => leader_election::run,
@@ -132,15 +132,15 @@ verbs! {
     /// Show the metadata quorum, add or remove controllers, or recover it
     #[command(alias = "metadata-quorum")]
     Quorum(quorum::QuorumArgs) => quorum::run,
-    /// List, describe or delete groups of Kafka Streams applications, or move their offsets
+    /// List, describe or delete Kafka Streams groups, or reset their offsets
     StreamsGroups(groups::StreamsGroupsArgs) => groups::run_streams,
     /// Make a Kafka Streams application process its input again
     StreamsApplicationReset(streams_reset::StreamsResetArgs) => streams_reset::run,
     /// Wait until a cluster has enough brokers
     Cub(cub::CubArgs) => cub::run,
-    /// Say what is wrong with a cluster, worst first, and what helps
+    /// Find the problems of a cluster, and suggest how to fix them
     Doctor(doctor::DoctorArgs) => doctor::run,
-    /// Explain what holds a transaction or a partition back
+    /// Explain what blocks a transaction or a read_committed consumer
     Txn(txn::TxnArgs) => txn::run,
 }
 

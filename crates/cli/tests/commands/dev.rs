@@ -27,7 +27,7 @@ impl User {
             let claimed = Vec::from_iter(http.take(3));
             let first = claimed[0] - 20_000;
             let mut all =
-                [0, 10_000, 20_000].into_iter().flat_map(|from| first + from..first + from + 3);
+                [0, 10_100, 20_000].into_iter().flat_map(|from| first + from..first + from + 3);
             // Commands say nothing of a cluster at the default port.
             let is_free = first != 9092
                 && claimed[2] == first + 20_002
@@ -155,6 +155,23 @@ fn brokers_are_killed_and_revived_and_end_with_dev() {
 }
 
 /// The records that `verifiable-producer` has reported as acknowledged, as `consume` prints them.
+#[test]
+fn dev_stop_stops_the_cluster_and_keeps_its_data() {
+    let user = User::new();
+    let mut dev = user.start_dev("");
+    user.check("millrace topics create t --partitions 3", 0, "Created");
+    user.check("millrace dev kill 1", 0, "Killed");
+    user.wait_printed("millrace broker list | awk '$1 == 1 { print $4, $5, $6 }'", "down 3 0");
+    let pids = [2, 3].map(|id| user.pid(id).unwrap());
+    user.check("millrace dev stop", 0, "Stopped the cluster");
+    assert!(pids.into_iter().all(is_gone));
+    assert!(dev.wait(MINUTE).unwrap().success(), "{}", dev.output());
+    user.check("millrace dev stop", 1, "no dev cluster runs");
+
+    let _dev = user.start_dev("");
+    user.check("millrace topics describe t", 0, "PartitionCount: 3");
+}
+
 fn acknowledged(producer: &Process) -> Vec<String> {
     let output = producer.output();
     let events = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

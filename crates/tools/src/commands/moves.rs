@@ -5,6 +5,7 @@
 //! from what it finds, so an interrupted command goes on when it is run again.
 //! The console uses `survey` and `layout` too, so they are in [`millrace_command_support::moves`].
 
+mod brokers;
 pub mod drain;
 mod hosted;
 mod job;

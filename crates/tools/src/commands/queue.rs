@@ -3,6 +3,7 @@
 
 mod create;
 mod delete;
+mod list;
 mod redrive;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,7 @@ const DEFAULT_PREFIX: &str = "dlq.";
 /// Groups that are asked for their topics at the same time.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Make a queue, look at it, send its dead letters back, or delete it.
+/// Create, list, describe or delete queues, or retry their dead letters.
 #[derive(Args, Debug)]
 pub struct QueueArgs {
     #[command(subcommand)]
@@ -57,11 +58,13 @@ pub struct QueueArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Make a topic, a share group of the same name, and a topic for its dead letters
+    /// Create a topic, a share group of the same name, and a dead-letter topic
     Create(create::CreateArgs),
+    /// List the queues, with their workers, unfinished records and dead letters
+    List(Bootstrap),
     /// Show the workers, the unfinished records and the dead letters of a queue
     Describe(Named),
-    /// Send the dead letters of a queue back to their partitions, each once
+    /// Send the dead letters of a queue back to the queue, once each
     Redrive(redrive::RedriveArgs),
     /// Delete a queue with its topic, its dead letters, its groups and its settings
     Delete(delete::DeleteArgs),
@@ -90,6 +93,7 @@ struct Queue {
 pub async fn run(args: QueueArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::Create(new) => Box::pin(create::create(&new, args.output)).await,
+        Verb::List(bootstrap) => Box::pin(list::list(&bootstrap, args.output)).await,
         Verb::Describe(named) => Box::pin(describe(&named, args.output)).await,
         Verb::Redrive(run) => Box::pin(redrive::redrive(&run, args.output)).await,
         Verb::Delete(old) => Box::pin(delete::delete(&old, args.output)).await,
@@ -192,7 +196,7 @@ impl Queue {
             let group =
                 cluster.describe_share_group(name).await.map_err(|error| match error.code() {
                     Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
-                        "there is no queue {name}; `millrace share-groups list` shows the queues"
+                        "there is no queue {name}; `millrace queue list` shows the queues"
                     )),
                     _ => failed(error),
                 })?;
@@ -238,6 +242,18 @@ impl Queue {
         }
     }
 
+    /// The number of unfinished records, if the brokers know it.
+    fn lag(&self) -> Option<i64> {
+        self.progress.values().map(|progress| progress.lag).sum()
+    }
+
+    /// The number of dead letters that no redrive has handled. After an error the command fails at its end.
+    async fn count_dead_letters(&self) -> Option<i64> {
+        let waiting = self.waiting_letters(self.setting(keys::DEAD_LETTER_TOPIC)?).await;
+        let waiting = waiting.map_err(|why| failure::defer(why, || {})).ok()?;
+        Some(waiting.values().map(|range| range.end.get() - range.start.get()).sum())
+    }
+
     /// The offsets of each partition of the dead-letter topic that no redrive has handled.
     async fn waiting_letters(
         &self,
@@ -257,23 +273,18 @@ impl Queue {
     }
 }
 
+/// A number that may be unknown.
+fn shown(count: Option<i64>) -> String {
+    count.map_or_else(|| "?".to_owned(), |count| count.to_string())
+}
+
 async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
     let mut queue = Queue::find(named).await?;
     Box::pin(queue.add_unseen_partitions()).await;
     let letter_topic = queue.setting(keys::DEAD_LETTER_TOPIC);
-    let mut letters = None;
-    if let Some(topic) = letter_topic {
-        match queue.waiting_letters(topic).await {
-            Ok(waiting) => {
-                let counts = waiting.values().map(|range| range.end.get() - range.start.get());
-                letters = Some(counts.sum::<i64>());
-            }
-            Err(why) => failure::defer(why, || {}),
-        }
-    }
-    let lag: Option<i64> = queue.progress.values().map(|progress| progress.lag).sum();
+    let letters = queue.count_dead_letters().await;
+    let lag = queue.lag();
     let number = |key| queue.setting(key).and_then(|text| text.parse::<i64>().ok());
-    let shown = |count: Option<i64>| count.map_or_else(|| "?".to_owned(), |n| n.to_string());
     let letter_line = letter_topic
         .map_or_else(|| "are dropped".to_owned(), |topic| format!("{} in {topic}", shown(letters)));
     let mut table = Table::new(&["TOPIC", "PARTITION", "START-OFFSET", "UNFINISHED"]);

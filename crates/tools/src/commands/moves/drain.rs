@@ -11,7 +11,7 @@ use millrace_model::{BrokerId, ErrorCode};
 
 use super::job::{Job, MoveArgs};
 use super::mover::ignore_gone;
-use super::{hosted, planner};
+use super::{brokers, hosted, planner};
 use crate::admin::{join, partition_name};
 
 /// How often the command looks whether a broker has stopped.
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// before its end, and would register again until then.
 const FENCED_FOR: Duration = Duration::from_secs(1);
 
-/// Take brokers out of a cluster.
+/// List brokers, or remove them from a cluster.
 #[derive(Args, Debug)]
 pub struct BrokerArgs {
     #[command(subcommand)]
@@ -30,6 +30,8 @@ pub struct BrokerArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
+    /// List the brokers, with their address, state, replicas and leaders
+    List(brokers::ListArgs),
     /// Move all replicas off brokers, and unregister each once it has stopped
     Drain {
         /// The brokers; they may be down
@@ -48,6 +50,7 @@ enum Verb {
 /// Runs `millrace broker`.
 pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
     match args.verb {
+        Verb::List(args) => brokers::run(args).await,
         Verb::Drain { ids, stop_timeout, options } => drain(ids, stop_timeout, options).await,
         Verb::Replicas(args) => hosted::run(args).await,
     }
