@@ -58,13 +58,13 @@ struct Millrace {
 enum Command {
     /// Start a node: a broker, a controller, or both
     Start(start::StartArgs),
-    /// Stop nodes of this user on this machine
+    /// Stop the nodes that this user runs on this machine
     Stop(stop::StopArgs),
-    /// Serve HTTP and MQTT for any Kafka cluster
+    /// Run an HTTP and MQTT gateway for any Kafka cluster
     Gateway(gateway_alone::GatewayArgs),
-    /// Prepare the directories of a node
+    /// Format the log directories of a node
     Format(format::FormatArgs),
-    /// Prepare or examine the directories of a node
+    /// Format or inspect the log directories of a node
     Storage(storage::StorageArgs),
     /// Print and check the files of a partition or of the metadata log
     DumpLog(encryption::WithKeys<dump_log::DumpLogArgs>),
@@ -78,17 +78,17 @@ enum Command {
     Tool(Tool),
     /// Check a properties file or explain a setting; `configs` changes settings
     Config(config::ConfigArgs),
-    /// Save topics, settings, groups and ACLs to a folder or a bucket
+    /// Save topics, settings, groups and ACLs to a directory or object storage
     Backup(millrace_backup::save::BackupArgs),
-    /// Bring a backup back, each record at its offset
+    /// Restore a backup, with every record at its original offset
     Restore(millrace_backup::restore::RestoreArgs),
-    /// Follow another cluster at the same offsets, and move from it
+    /// Copy another cluster at the same offsets, or migrate from it
     Mirror(millrace_mirror::cli::MirrorArgs),
-    /// Find out why a client is let in or refused
+    /// Explain why a client is allowed or denied access
     Security(security::SecurityArgs),
     /// Ask a broker on this machine whether it is ready
     Health(health::HealthArgs),
-    /// Measure a cluster, or the disk below it
+    /// Benchmark a cluster or a disk
     Bench(bench::BenchArgs),
     /// Create links with the names of Kafka's tools
     Links(links::LinksArgs),
@@ -107,7 +107,7 @@ fn main() -> ExitCode {
     match failure::conclude(parse_and_run(std::env::args_os().collect())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let failure = help::with_meant_setting(failure);
+            let failure = help::with_tip(failure);
             if !failure.message.is_empty() {
                 eprintln!("{failure}");
             }
@@ -126,6 +126,10 @@ fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
         None => {
             dialect::use_own();
             address::look_around(dev::running::bootstrap_servers);
+            if arguments.get(1..).is_some_and(|words| words == ["help", "all"]) {
+                print!("{}", help::list_all(grammar).render_help());
+                return Ok(());
+            }
             short_forms::parse(&own_grammar(grammar), arguments.clone())
                 .map_err(|error| help::failure(&error, &arguments))?
         }
@@ -141,7 +145,20 @@ fn shared_grammar() -> clap::Command {
 
 /// Adds what only the name `millrace` has to the grammar that it shares with Kafka's tools.
 fn own_grammar(shared: clap::Command) -> clap::Command {
-    help::group_verbs(short_forms::add(with_default_address(shared)))
+    let grammar = with_default_address(shared).mut_subcommands(with_address_anywhere);
+    help::list_main(help::with_examples(short_forms::add(grammar)))
+}
+
+/// Kafka's tools with actions take the address only before the action. `millrace` takes it after the action too.
+fn with_address_anywhere(command: clap::Command) -> clap::Command {
+    const OPTIONS: [&str; 3] = ["bootstrap-server", "bootstrap-controller", "command-config"];
+    if !["quorum", "features", "transactions"].contains(&command.get_name()) {
+        return command;
+    }
+    command.mut_args(|option| {
+        let is_address = option.get_long().is_some_and(|name| OPTIONS.contains(&name));
+        if is_address { option.global(true) } else { option }
+    })
 }
 
 /// Makes the address optional in a command and in those below it, and names its default.
@@ -152,7 +169,7 @@ fn with_default_address(command: clap::Command) -> clap::Command {
         return command;
     }
     let help = format!(
-        "The brokers to ask first [default: ${}, else those of `millrace dev`, else localhost:9092]",
+        "The brokers to connect to [default: ${}, else the running `millrace dev` cluster, else localhost:9092]",
         address::VARIABLE
     );
     let is_address = |option: &clap::Arg| {

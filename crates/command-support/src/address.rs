@@ -43,7 +43,8 @@ fn first_of(variable: Option<&str>, find_dev: FindDev) -> Option<String> {
 }
 
 fn with_advice(message: String) -> String {
-    if !message.contains(LAST_RESORT) {
+    // A broker that refuses a login is at the right address.
+    if !message.contains(LAST_RESORT) || message.contains("cannot log in at") {
         return message;
     }
     format!(
@@ -72,6 +73,8 @@ mod tests {
             refused.contains("9092. No cluster is named: give --bootstrap-server"),
             "{refused}"
         );
+        let refused = "cannot log in at localhost:9092: wrong password";
+        assert_eq!(with_advice(refused.to_owned()), refused);
         assert_eq!(
             with_advice("Topic 't' already exists.".to_owned()),
             "Topic 't' already exists."

@@ -109,6 +109,11 @@ fn slips_get_a_tip() {
         ("reassign-partitions --execute --reassignment-json-file plan", 1, "\"a b\" is no valid"),
         ("broker replicas 1 2", 2, "Broker 1 has 2 replica(s). Broker 2 has 0"),
         ("broker replicas 2", 0, "Broker 2 has 0"),
+        ("broker list", 0, "- up 2 2"),
+        ("quorum describe --status", 0, "LeaderId: 1"),
+        ("features describe", 0, "metadata.version"),
+        ("mirror list -o json", 0, "[]"),
+        ("gateway --http https://127.0.0.1:0", 1, "needs a key; set millrace.gateway.ssl.keystore"),
     ] {
         node.check(&format!("millrace {line} {AT}"), status, &[words]);
     }

@@ -73,6 +73,9 @@ fn dead_letters_go_back_once_with_their_keys_and_headers() {
     check(&node, "millrace queue redrive jobs", 0, &["Sent 2 dead letter(s) from dlq.jobs"]);
     check(&node, "millrace queue redrive jobs", 0, &["Sent 0"]);
     wait_for(&node, 2, 0);
+    check(&node, "millrace groups describe jobs", 1, &["use `millrace queue`"]);
+    let listed = expect(&node, "millrace queue list | awk '{ print $1, $3, $4 }'");
+    assert_eq!(listed, "QUEUE UNFINISHED DEAD-LETTERS\njobs 2 0\n");
     let all = "--max-messages 2 --property print.key=true --property print.headers=true";
     assert_eq!(expect(&node, &format!("{TAKE} {all}")), "h:2\tk\ttwo\nh:3\tk\tthree\n");
     wait_for(&node, 0, 0);
