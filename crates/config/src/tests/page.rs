@@ -65,12 +65,23 @@ fn default(row: &Row) -> String {
     }
 }
 
-/// Every `millrace.*` property of brokers.
-fn own_properties() -> String {
+/// The `millrace.*` properties of brokers that few operators need, without their prefix.
+const TUNING: &str = "blocking.threads data.threads encryption.key.refresh.ms followed.cache.bytes \
+    key.index.cache.bytes log.journal.bytes log.makers log.overlap.bytes \
+    metadata.entries.between.snapshots open.files quorum.start.wait.ms remote.block.bytes \
+    remote.cache.bytes remote.delete.delay.ms remote.listing.interval.ms remote.part.bytes \
+    remote.read.patience.ms remote.removal.repeat.ms replica.idle.ms replicas.awake.max \
+    ssl.reload.interval.ms tail.bytes";
+
+/// The `millrace.*` properties of brokers that are for tuning, or the others.
+fn own_properties(for_tuning: bool) -> String {
+    let is_wanted = |name| TUNING.split(' ').any(|tuning| tuning == name) == for_tuning;
     let mut text = String::from(
         "| Property | Type | Default | Accepted | Changes | Meaning |\n|---|---|---|---|---|---|\n",
     );
-    for row in rows().filter(|row| row.scope == "broker" && row.name.starts_with("millrace.")) {
+    for row in rows().filter(|row| {
+        row.scope == "broker" && row.name.strip_prefix("millrace.").is_some_and(is_wanted)
+    }) {
         let Row { name, kind, documentation, .. } = row;
         let default = code(row.default);
         let valid = code(row.valid);
@@ -118,7 +129,8 @@ fn names(scope: &str, effect: &str) -> String {
 /// The page with each part between `<!-- table: NAME -->` and `<!-- end -->` made anew.
 fn with_tables(page: &str) -> String {
     let tables = BTreeMap::from([
-        ("millrace", own_properties()),
+        ("millrace", own_properties(false)),
+        ("tuning", own_properties(true)),
         ("obeyed", obeyed_properties()),
         ("without effect", names("broker", "none")),
         ("ends the start", names("broker", "stop")),
