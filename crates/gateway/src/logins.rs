@@ -50,8 +50,8 @@ pub enum LoginError {
     #[error("Passwords and tokens are taken only over TLS or from this machine.")]
     NeedsTls,
     #[error(
-        "An ACL by host limits your rights, and brokers would see the gateway's address instead \
-         of yours; use a Kafka client or another login. The broker's log names the ACL."
+        "An ACL by host limits your permissions, and brokers would see the gateway's address \
+         instead of yours; use a Kafka client or another login. The broker's log names the ACL."
     )]
     HostAcl,
     #[error("The gateway has too many logins; try again in a moment.")]

@@ -209,7 +209,7 @@ impl HttpClient {
         match tokio::time::timeout(self.timeout, exchange).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) if error.is::<LengthLimitError>() => {
-                let why = format!("the answer has more than {} bytes", self.max_body_bytes);
+                let why = format!("the response has more than {} bytes", self.max_body_bytes);
                 Err(self.failed(target, &why, Cause::Unusable))
             }
             Ok(Err(error)) => {
@@ -225,7 +225,7 @@ impl HttpClient {
         if status.is_success() {
             return Ok(answer.into_body());
         }
-        let why = format!("the answer has the status {status}{}", reason_in(answer.body()));
+        let why = format!("the response has the status {status}{}", reason_in(answer.body()));
         Err(self.failed(self.target(), &why, Cause::Status(status)))
     }
 
@@ -238,7 +238,7 @@ impl HttpClient {
     }
 
     fn late(&self, target: &str) -> HttpError {
-        let why = format!("no answer within {} ms", self.timeout.as_millis());
+        let why = format!("no response within {} ms", self.timeout.as_millis());
         self.failed(target, &why, Cause::NoAnswer)
     }
 

@@ -82,7 +82,7 @@ pub struct Host {
 
 /// Ends the process at once, since going on could lose acknowledged records.
 pub fn abort_process(why: &str) {
-    tracing::error!("the process ends at once: {why}");
+    tracing::error!("the process exits immediately: {why}");
     std::process::abort();
 }
 

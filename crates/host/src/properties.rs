@@ -64,8 +64,8 @@ pub struct PropertiesError {
 
 const BROKEN_ESCAPE: &str = "\\u must be followed by four hexadecimal digits; a backslash that \
                              stands for itself is written twice";
-const NOT_UTF_8: &str = "the file begins with the mark of UTF-8, but this line is not UTF-8; save \
-                         the file as UTF-8";
+const NOT_UTF_8: &str = "the file begins with a UTF-8 byte order mark, but this line is not \
+     UTF-8; save the file as UTF-8";
 const NOT_UTF_16: &str = "the file is saved as UTF-16, and is cut off or damaged here; save it as \
                           UTF-8";
 const UTF_32: &str = "the file is saved as UTF-32; save it as UTF-8";

@@ -144,7 +144,7 @@ fn classify(verb: &str, error: &io::Error) -> ObjectError {
     match error.kind() {
         ErrorKind::NotFound if verb == "read" => ObjectError::missing(),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-            ObjectError::Denied(format!("{error}; check the rights of the folder"))
+            ObjectError::Denied(format!("{error}; check the permissions of the directory"))
         }
         ErrorKind::InvalidData | ErrorKind::NotADirectory | ErrorKind::IsADirectory => {
             ObjectError::Invalid(error.to_string())

@@ -22,7 +22,9 @@ pub fn open(host: &Host, settings: &StoreSettings) -> Result<Arc<dyn Objects>, O
                 Err(ObjectError::Invalid(format!("{name} is no option for file://")))
             }
         },
-        _ => Err(ObjectError::invalid("a store's URL begins with s3://, gs://, az:// or file:///")),
+        _ => Err(ObjectError::invalid(
+            "the URL of an object store begins with s3://, gs://, az:// or file:///",
+        )),
     }
 }
 

@@ -27,6 +27,6 @@ pub enum RecordsError {
     #[error("{0}")]
     Unreadable(String),
     /// The store has not answered before the deadline.
-    #[error("the store has not answered in time")]
+    #[error("the object store has not responded in time")]
     TimedOut,
 }

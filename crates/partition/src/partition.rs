@@ -114,7 +114,8 @@ impl Partitions {
         request: ManageStoreRequest,
     ) -> Result<ManageStoreResponse, Refusal> {
         let Some(tiers) = &self.tiers else {
-            let why = format!("Broker {} has no store; set millrace.remote.url.", self.node.id);
+            let why =
+                format!("Broker {} has no object store; set millrace.remote.url.", self.node.id);
             return Err(Refusal::new(ErrorCode::InvalidRequest, why));
         };
         tiers.manage(&self.node, request).await

@@ -50,8 +50,8 @@ async fn open_store(settings: &Settings, host: &Host) -> Result<Arc<dyn Objects>
     let opened = host.control.blocking(move || millrace_objects::open(&machine, &store)).await;
     opened.map_err(|why| {
         ConfigError(format!(
-            "The store of tiered topics cannot be used: {why}. Correct millrace.remote.url, \
-             millrace.remote.option.* or millrace.remote.credentials."
+            "The object store of tiered topics cannot be used: {why}. Correct \
+             millrace.remote.url, millrace.remote.option.* or millrace.remote.credentials."
         ))
     })
 }

@@ -79,8 +79,8 @@ impl Clocks {
             SecondTime::Awaited if now > began + TOLERATED_DELAY => log_limited!(
                 warn,
                 node,
-                "no second node has confirmed this broker's clock, so no record expires by time; start \
-                 another broker, or unregister those that are gone"
+                "no second node has confirmed this broker's clock, so no record expires by time; \
+                 start another broker, or unregister the brokers that were removed permanently"
             ),
             SecondTime::Reached(time, at) if at == now && wall > time.after(TOLERATED_DELAY) => {
                 let ahead_ms = wall.get().saturating_sub(time.get());

@@ -161,17 +161,17 @@ impl CloneCheck {
                     path,
                     "either {path} was last used in a clone of this cluster, or controllers \
                      [{denying}] were restored from older copies; this node waits until another \
-                     controller answers. Start all controllers. One whose disk and copy are lost \
-                     can start on a new disk"
+                     controller responds. Start all controllers. A controller whose disk and \
+                     backup are both lost can start on a new disk"
                 );
             }
             Origin::Clone(denying) => {
                 *self.refusal.lock() = Some(format!(
-                    "{path} was last used in a clone of this cluster, since it knows starts of \
-                     controllers [{}] that did not happen here; or those controllers were restored from \
-                     older copies. Do not empty this disk: after a restore it may have the newest \
-                     records, so follow \"A restored node exits as a clone\" in the manual. If it is \
-                     a clone's disk, replace it with this node's own",
+                    "{path} was last used in a clone of this cluster, since it records starts of \
+                     controllers [{}] that did not happen here; or those controllers were \
+                     restored from older copies. Do not empty this disk: after a restore it may \
+                     have the newest records, so follow \"A restored node exits as a clone\" in \
+                     the manual. If it is a clone's disk, replace it with this node's own",
                     list(&denying)
                 ));
             }

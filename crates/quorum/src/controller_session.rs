@@ -279,7 +279,7 @@ impl SessionTask {
         let clock = &member.host.clock;
         let liveness = &member.peers.liveness;
         let ended = || Status::unavailable("the stream ended");
-        let timed_out = || Status::deadline_exceeded("the controller does not answer");
+        let timed_out = || Status::deadline_exceeded("the controller does not respond");
         let interval = member.options.heartbeat_interval;
         let timeouts = liveness.session_timeouts;
         let (up, heartbeats) = mpsc::channel(STREAM_DEPTH);

@@ -105,8 +105,8 @@ fn is_of_another_quorum(hello: &Hello, me: RaftId, own: &StoredMembership) -> bo
             error,
             node,
             "node {node} is in a quorum that shares no member with this node's metadata; if that \
-             quorum is the right one, start this node with an empty metadata directory. If node {node} \
-             was formatted by mistake, format it anew with --no-initial-controllers"
+             quorum is the right one, start this node with an empty metadata directory. If node \
+             {node} was formatted by mistake, format it again with --no-initial-controllers"
         );
     }
     is_other
@@ -156,7 +156,7 @@ async fn switch_if_silent(peers: &Peers, id: RaftId, place: &NodeAddress) {
 /// Calls the node at `place` from now on, if it answers there.
 async fn switch(peers: &Peers, id: RaftId, place: &NodeAddress) {
     if hello::ask_at(peers, id, place).await.is_some() {
-        tracing::info!("node {} answers at a new address, {place}", id.node);
+        tracing::info!("node {} responds at a new address, {place}", id.node);
         peers.set_address(id.node, place);
     }
 }

@@ -107,7 +107,7 @@ impl Elections {
         match self.unless_changed(leader_loss).await? {
             None => return Some(()),
             Some(LeaderLoss::LeaderIsolated) => {
-                tracing::info!(%leader, "the controller reports that no majority answers it: electing another");
+                tracing::info!(%leader, "the controller reports that it cannot reach a majority of the voters: electing another");
                 return self.stand_for_election(status, leader).await;
             }
             Some(LeaderLoss::Unreachable) => {
@@ -260,7 +260,7 @@ async fn probe_leader(member: &Member, leader: RaftId, limit: Duration) -> PeerS
 
 /// Drops the leader's lease, which is this voter's promise not to vote for another.
 async fn give_up_leader(member: &Member, status: &QuorumStatus, leader: RaftId) {
-    tracing::info!(%leader, term = status.term, "the active controller is gone: electing another");
+    tracing::info!(%leader, term = status.term, "the active controller is unreachable: electing another");
     member.peers.liveness.note_leader_gone();
     // A transfer to a node other than this one only drops the lease.
     let request = TransferLeaderRequest::new(status.vote, status.vote.leader_id().voted_for, None);
@@ -275,7 +275,7 @@ pub(crate) fn step_aside(member: &Member) {
         return;
     }
     let status = member.status.borrow().clone();
-    let why = "no majority answers this controller: it pauses, so that another can be elected";
+    let why = "this controller cannot reach a majority of the voters: it pauses, so that another can be elected";
     log_limited!(warn, status.term, "{why}");
     let request = raft::TransferRequest {
         from: Some(wire::encode_vote(&status.vote)),

@@ -64,13 +64,13 @@ pub enum ForwardError {
     #[error("no controller is active")]
     NoController,
     /// Whether the request was carried out is not known.
-    #[error("the controller did not answer: {0}")]
+    #[error("the controller did not respond: {0}")]
     Unconfirmed(String),
     /// The request is larger than a message between brokers; nothing was done.
     #[error("the request has {0} bytes, more than a broker can hand to the controller")]
     TooLarge(usize),
     /// The controller cannot answer this request.
-    #[error("the controller cannot answer: {0}")]
+    #[error("the controller cannot respond: {0}")]
     Unsupported(String),
 }
 
@@ -78,7 +78,7 @@ pub enum ForwardError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ControllerRequestError {
     /// No controller answered in time.
-    #[error("the controller did not answer: {0}")]
+    #[error("the controller did not respond: {0}")]
     Unavailable(String),
     /// The controller refused.
     #[error("the controller refused: {0}")]

@@ -137,9 +137,10 @@ impl Formation {
             log_limited!(
                 warn,
                 silent,
-                "this controller was in a cluster, and has lost its metadata; it forms no new \
-                 cluster before the controllers at [{silent}] answer. Start them, or if they are gone \
-                 for good, remove the file {JOINED_FILE} beside the metadata folder"
+                "this controller was in a cluster, and has lost its metadata; it does not form a \
+                 new cluster until the controllers at [{silent}] respond. Start them, or if they \
+                 are permanently lost, remove the file {JOINED_FILE} beside the metadata \
+                 directory"
             );
         }
         !silent.is_empty() || hellos.iter().any(|hello| !hello.empty)
@@ -245,6 +246,6 @@ pub(crate) async fn note_joined(mut member: Member) {
     };
     if let Err(error) = member.host.control.blocking(create).await {
         let path = member.options.metadata_dir.display();
-        tracing::warn!(%error, "cannot make the file {JOINED_FILE}; check the disk of {path}");
+        tracing::warn!(%error, "cannot create the file {JOINED_FILE}; check the disk of {path}");
     }
 }

@@ -42,10 +42,11 @@ pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello])
     let is_settled = member.status.borrow().leads().is_some();
     (were_majority && !is_settled).then(|| {
         format!(
-            "`millrace quorum recover` has made this node the only voter, but controllers [{}] still \
-             have their metadata, so the majority was not lost. To keep their metadata and records, \
-             move {} away, and start all controllers; what this node has taken since its recovery is \
-             then given up. To keep that instead, stop them, and start this node first",
+            "`millrace quorum recover` has made this node the only voter, but controllers [{}] \
+             still have their metadata, so the majority was not lost. To keep their metadata and \
+             records, move {} away, and start all controllers; everything written to this node \
+             since its recovery is then lost. To keep this node's data instead, stop those \
+             controllers, and start this node first",
             list(&intact),
             member.options.metadata_dir.join(METADATA_FOLDER).display()
         )

@@ -143,7 +143,7 @@ async fn send(
         }
         Err(failure)
     };
-    let slow = || Err(ConnectionFailure::Unreachable(place(), "no answer in time".to_owned()));
+    let slow = || Err(ConnectionFailure::Unreachable(place(), "no response in time".to_owned()));
     tokio::time::timeout(limit, asking).await.unwrap_or_else(|_| slow())
 }
 

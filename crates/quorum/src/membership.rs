@@ -107,9 +107,9 @@ impl MembershipChange {
         changes.push(RaftChange::RemoveNodes(learners));
         self.commit(vec![RaftChange::Batch(changes)]).await?;
         if takes_over {
-            tracing::info!(%id, "a voter with a new directory took its old one's place");
+            tracing::info!(%id, "a voter with a new metadata directory replaced its previous entry in the quorum");
         } else if is_controller {
-            tracing::info!(%id, "a controller joined as an observer; add-controller makes it a voter");
+            tracing::info!(%id, "a controller joined as an observer; add-controller promotes it to a voter");
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ pub(crate) async fn forget_silent_observers(inner: Weak<QuorumInner>, timeout: D
             let nodes = Vec::from_iter(gone.iter().map(|id| id.node.get()));
             if !gone.is_empty() && change.commit(vec![RaftChange::RemoveNodes(gone)]).await.is_ok()
             {
-                tracing::info!(?nodes, "removed silent observers from the quorum");
+                tracing::info!(?nodes, "removed unresponsive observers from the quorum");
             }
         }
     }

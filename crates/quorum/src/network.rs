@@ -194,8 +194,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                     log_limited!(
                         warn,
                         node,
-                        "node {node} lost entries of the metadata log that it had acknowledged, and \
-                         gets them again; unless it was restored from a snapshot, check its disk"
+                        "node {node} lost entries of the metadata log that it had acknowledged, \
+                         and gets them again; unless it was restored from a disk snapshot, check \
+                         its disk"
                     );
                 }
                 Ok(AppendEntriesResponse::Conflict)

@@ -36,8 +36,8 @@ pub(crate) async fn open(options: &QuorumOptions, me: RaftId) -> io::Result<Open
     let membership = salvaging.await?;
     if !has_other_voters(options, me, &membership) {
         return Err(invalid_data(format!(
-            "{damage}; this node is the only voter, so no other node can repair its metadata: put \
-             {} back from a copy if you have one, and run `millrace quorum recover`",
+            "{damage}; this node is the only voter, so no other node can repair its metadata: \
+             restore {} from a backup if you have one, and run `millrace quorum recover`",
             folder.display()
         )));
     }

@@ -97,9 +97,10 @@ impl RaftService {
             log_limited!(
                 error,
                 node,
-                "controller {node} leads by other metadata than this node has, and is no voter by it; \
-                 if this node has the disk of a clone of the cluster, give it its own disk or an empty \
-                 one; if the quorum was recovered without that controller, stop it"
+                "controller {node} is the leader with metadata that differs from this node's, and \
+                 is not a voter in this node's metadata; if this node has the disk of a clone of \
+                 the cluster, give it its own disk or an empty one; if the quorum was recovered \
+                 without that controller, stop it"
             );
         } else if self.member.standing.note_contradiction() {
             tracing::error!(
@@ -139,9 +140,9 @@ impl RaftService {
         if self.member.options.is_controller && self.member.standing.note_lost_entries() {
             let index = missing.map_or(0, |id| id.index);
             tracing::warn!(
-                "the metadata log lacks entry {index}, which this node had acknowledged as written; \
-                 it copies the metadata from the other controllers, and does not vote until then. \
-                 Unless the node was restored from a snapshot, check its disk"
+                "the metadata log lacks entry {index}, which this node had acknowledged as \
+                 written; it copies the metadata from the other controllers, and does not vote \
+                 until then. Unless the node was restored from a disk snapshot, check its disk"
             );
         }
     }

@@ -340,7 +340,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // The log may begin behind an older checkpoint, so a node that got that one could never catch up.
         let path = self.files.directory.display();
         tracing::warn!(
-            "the newest checkpoint in {path} is gone or damaged, so it is written anew; check the disk, and restore no files under a running node"
+            "the newest checkpoint in {path} is missing or damaged, so it is written again; check \
+             the disk, and do not restore files while the node runs"
         );
         self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }

@@ -119,37 +119,38 @@ fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) 
         log_limited!(
             warn,
             me,
-            "this controller has lost metadata, and finds no other one; start the others, and name \
-             them in controller.quorum.bootstrap.servers"
+            "this controller has lost metadata, and finds no other controller; start the others, \
+             and name them in controller.quorum.bootstrap.servers"
         );
     } else if *stage == Stage::Behind(None) && !survey.covers_majorities {
         log_limited!(
             warn,
             me,
-            "this controller has lost metadata, and cannot rejoin the quorum before \
-             controllers [{silent}] answer with theirs; start them"
+            "this controller has lost metadata, and cannot rejoin the quorum until controllers \
+             [{silent}] respond with their metadata; start them"
         );
     } else if own_last.is_none() && survey.last.is_some() && !survey.covers_majorities {
         log_limited!(
             warn,
             me,
-            "this controller has no metadata, and cannot join the quorum before controllers \
-             [{silent}] answer with theirs; start them"
+            "this controller has no metadata, and cannot join the quorum until controllers \
+             [{silent}] respond with their metadata; start them"
         );
     } else if member.standing.lacks_committed(survey.last.max(own_last)) {
         log_limited!(
             warn,
             me,
-            "another node has applied metadata that the running controllers lack, as after a disk was \
-             put back from a snapshot; start controllers [{silent}], or run `millrace quorum recover` \
-             if they are lost for good"
+            "another node has applied metadata that the running controllers lack, for example \
+             because a disk was restored from a snapshot; start controllers [{silent}], or run \
+             `millrace quorum recover` if they are permanently lost"
         );
     } else if !survey.all_answered && !member.standing.has_waited() {
         log_limited!(
             warn,
             me,
-            "this controller takes part in no election before controllers [{silent}] answer; start \
-             them, or lower millrace.quorum.start.wait.ms if no disk was put back from a snapshot"
+            "this controller does not take part in elections until controllers [{silent}] \
+             respond; start them, or lower millrace.quorum.start.wait.ms if no disk was restored \
+             from a snapshot"
         );
     }
 }
@@ -182,7 +183,8 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
         log_limited!(warn, path, %error, "cannot record the repair of the metadata; check {path}");
         if error.kind() == std::io::ErrorKind::NotFound {
             tracing::error!(
-                "the folder of the metadata in {path} is gone; start this node again, and it copies the metadata from the other controllers"
+                "the metadata directory in {path} is missing; start this node again, and it \
+                 copies the metadata from the other controllers"
             );
             // An error says that openraft has stopped already.
             let _ = member.raft.shutdown().await;

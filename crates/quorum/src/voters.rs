@@ -196,8 +196,8 @@ async fn prepare(
     if 2 * live.len() <= voters.len() {
         let silent = Vec::from_iter(voters.difference(&live).map(|id| id.node.to_string()));
         let why = format!(
-            "After this change only {} of {} voters would answer, which is no majority; first start \
-             or remove controller {}.",
+            "After this change only {} of {} voters would respond, which is not a majority; first \
+             start or remove controller {}.",
             live.len(),
             voters.len(),
             silent.join(", ")
@@ -226,7 +226,7 @@ fn name(id: RaftId) -> String {
 
 fn silent(id: RaftId, place: &NodeAddress) -> Refusal {
     let advice = "start it, and check its controller listener in advertised.listeners";
-    let why = format!("Controller {} does not answer at {place}; {advice}.", name(id));
+    let why = format!("Controller {} does not respond at {place}; {advice}.", name(id));
     Refusal::new(ErrorCode::RequestTimedOut, why)
 }
 

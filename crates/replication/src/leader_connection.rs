@@ -300,7 +300,7 @@ impl ConnectionTask {
         let ended = tokio::select! {
             biased;
             () = self.no_longer_needed(need) => Ok(()),
-            () = stream.ended.cancelled() => Err(Status::cancelled("a lane has ended")),
+            () = stream.ended.cancelled() => Err(Status::cancelled("a replication connection has closed")),
             ended = self.receive(&mut first, &stream) => ended,
             ended = catching_up => ended,
         };
@@ -407,7 +407,7 @@ impl ConnectionTask {
         let opening =
             channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES);
         let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
-        let inbound = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let inbound = opened.map_err(|_| Status::deadline_exceeded("no response in time"))??;
         // On a lane, acknowledgements carry the number of handled bytes too.
         let unreported_limit = if lane.is_some() { hello.unreported_bytes } else { 0 };
         Ok(OpenCall { inbound, progress, unreported_limit, _closing })

@@ -38,7 +38,7 @@ async fn ask(
     let limit = MAX_PEER_MESSAGE_BYTES;
     let mut answers = channel.open(SERVICE_NAME, METHOD, wire::once(&request), limit).await?;
     let answer = answers.next::<proto::EndsReply>().await?;
-    Ok(answer.ok_or_else(|| Status::internal("the call ended without an answer"))?.high_watermarks)
+    Ok(answer.ok_or_else(|| Status::internal("the call ended without a response"))?.high_watermarks)
 }
 
 /// Answers a request for high watermarks.

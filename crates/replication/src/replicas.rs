@@ -419,7 +419,8 @@ impl Replicas {
         if partitions > 0 {
             tracing::warn!(
                 partitions,
-                "followers have not copied all records with acks=1 in time; this stop may lose them"
+                "followers have not copied all records with acks=1 in time; this shutdown may \
+                 lose those records"
             );
         }
     }

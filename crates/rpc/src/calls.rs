@@ -161,7 +161,10 @@ impl PeerChannel {
         let response = self.clone().call(request).await?;
         check_status(Some(response.headers()))?;
         if response.status() != StatusCode::OK {
-            return Err(Status::unavailable(format!("the peer answered {}", response.status())));
+            return Err(Status::unavailable(format!(
+                "the peer responded with {}",
+                response.status()
+            )));
         }
         let revision = response.headers().get(REVISION_HEADER);
         let revision = revision.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);

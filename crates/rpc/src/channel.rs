@@ -151,7 +151,7 @@ impl PeerChannel {
         let state = self.0.state.lock();
         match (&state.failure, &state.address) {
             (Some(failure), _) => failure.to_string(),
-            (None, Some(PeerAddress { host, port })) => format!("no answer from {host}:{port}"),
+            (None, Some(PeerAddress { host, port })) => format!("no response from {host}:{port}"),
             (None, None) => ConnectionFailure::NoAddress.to_string(),
         }
     }
@@ -218,7 +218,7 @@ impl ChannelInner {
         let ChannelOptions { network, dial, node, listener, .. } = &self.options;
         let host = &*address.host;
         let port = address.port;
-        let slow = |_| ConnectionFailure::Unreachable(place.into(), "no answer in time".into());
+        let slow = |_| ConnectionFailure::Unreachable(place.into(), "no response in time".into());
         let found = network.look_up(host).await;
         found.map_err(|why| ConnectionFailure::Unreachable(place.into(), why.to_string()))?;
         let connected = timeout(CONNECT_TIMEOUT, network.connect(host, port)).await;

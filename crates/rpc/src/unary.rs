@@ -46,7 +46,7 @@ impl PeerChannel {
     /// If the peer cannot be reached, or refuses the call.
     pub async fn ask<S: UnaryService>(&self, request: &S::Request) -> Result<S::Answer, Status> {
         let opening = self.open(S::SERVICE, S::METHOD, only(request), MAX_PEER_MESSAGE_BYTES);
-        opening.await?.next().await?.ok_or_else(|| Status::internal("the call has no answer"))
+        opening.await?.next().await?.ok_or_else(|| Status::internal("the call has no response"))
     }
 }
 

@@ -150,7 +150,7 @@ impl Broker {
         };
         tracing::warn!(
             why,
-            "stopping without the controller's word that this broker leads nothing"
+            "stopping before the controller has confirmed that this broker leads no partitions"
         );
     }
 

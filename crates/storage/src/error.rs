@@ -202,7 +202,7 @@ impl StorageError {
     }
 
     pub(crate) fn closed() -> StorageError {
-        StorageError::Offline("the store is closed".to_owned())
+        StorageError::Offline("the log storage is closed".to_owned())
     }
 
     pub(crate) fn corrupt(path: &Path, why: impl Into<String>) -> StorageError {

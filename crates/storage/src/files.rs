@@ -161,7 +161,7 @@ impl Folder {
 
     /// An operator may have made the folder as another user. That fails this log, and not the whole disk.
     pub(crate) fn blame_owner(&self, error: StorageError) -> StorageError {
-        let why = "the broker may not remove files here; give this folder to the user that runs the broker, and restart it";
+        let why = "the broker has no permission to remove files here; change the owner of this directory to the user that runs the broker, and restart the broker";
         if error.is_denied() { StorageError::corrupt(&self.path, why) } else { error }
     }
 

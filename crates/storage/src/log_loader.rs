@@ -183,7 +183,7 @@ impl LogLoader<'_> {
             let from = segment.batches.end;
             let is_accepted = accepts_all || self.names.contains(&names::accepted_gap(from));
             if from < next && !segment.entry.ends_early && is_accepted {
-                tracing::warn!(path = %self.folder.path.display(), %from, to = %next, "accepting that these offsets are lost, as an operator has ordered");
+                tracing::warn!(path = %self.folder.path.display(), %from, to = %next, "accepting that these offsets are lost, as an operator has requested");
                 segment.entry.ends_early = true;
                 suspects.retain(|base| *base != segment.base);
                 // Another replica may still have the records.
@@ -191,7 +191,7 @@ impl LogLoader<'_> {
             }
         }
         if accepts_all && judged.former_end > *end {
-            tracing::warn!(path = %self.folder.path.display(), %end, former_end = %judged.former_end, "accepting that records are lost at the end of this log, as its file {ACCEPT_LOSS} orders; their offsets are used again");
+            tracing::warn!(path = %self.folder.path.display(), %end, former_end = %judged.former_end, "accepting that records are lost at the end of this log, because its directory contains the file {ACCEPT_LOSS}; their offsets are used again");
         }
         if accepts_all {
             judged.former_end = Offset::ZERO;

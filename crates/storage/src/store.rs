@@ -294,7 +294,8 @@ impl Store {
         log_grouped!(
             warn,
             path.display(),
-            "the metadata gives this broker no replica for this folder, so it was set aside; millrace doctor says what becomes of it"
+            "the cluster's metadata assigns this broker no replica for this directory, so the \
+             directory was set aside; run millrace doctor to see what happens to it"
         );
         let remember = move |store: &StoreInner| {
             let mut directories = store.working_directories();

@@ -256,7 +256,7 @@ impl Strays {
         let first = self.known.lock().values().filter_map(rank).min();
         let Some((.., path)) = first else { return Ok(false) };
         self.remove(disk, &path)?;
-        tracing::warn!(path = %path.display(), "removed a folder that was set aside, since the disk needs the room");
+        tracing::warn!(path = %path.display(), "removed a directory that was set aside, since the disk needs the space");
         Ok(true)
     }
 }

@@ -55,7 +55,9 @@ impl TrustedClock {
         if now.saturating_duration_since(since) < PROBATION {
             return expected;
         }
-        tracing::warn!("the wall clock has kept to its jump for a day; retention uses it again");
+        tracing::warn!(
+            "the wall clock has stayed at its new time for a day; retention uses the wall clock again"
+        );
         self.ahead_since = None;
         wall
     }

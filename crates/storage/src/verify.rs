@@ -218,10 +218,10 @@ impl SegmentVerifier {
         log_limited!(
             error, self.log.id(), directory = %self.log.path().display(), %from, %to,
             accept_with = names::accepted_gap(from),
-            "records are missing, since a segment file is gone, too short or damaged at its end; \
-             another replica will supply them. If there is none, put the file back, or accept the \
-             loss by making the named empty file in this partition's directory on each of its \
-             brokers, and restart them"
+            "records are missing, since a segment file is missing, too short or damaged at its \
+             end; another replica will supply them. If there is none, put the file back, or \
+             accept the loss by creating the named empty file in this partition's directory on \
+             each of its brokers, and restart them"
         );
         // The last batch may instead have been lowered within the gap before it. A repair must not keep it.
         let start = self.gap.unwrap_or(BatchPosition { offset: from, position: self.at });
@@ -477,8 +477,8 @@ impl Log {
             drop(state);
             log_limited!(
                 error, self.id(), partition = %self.id(), topic = %self.topic(),
-                "a deleted batch is damaged, so this log's producers and transactions are not certain; \
-                 it is fetched again if another replica exists; check the disk"
+                "a deleted batch is damaged, so this log's producers and transactions may be \
+                 incorrect; the log is fetched again if another replica exists; check the disk"
             );
             self.note_change();
             self.context.options.events.damaged(self.id());

@@ -49,7 +49,7 @@ impl<'a> Fields<'a> {
         let (checked, checksum) = content.split_last_chunk::<4>().ok_or("it is too short")?;
         let mut fields = Fields(checked);
         if fields.take::<4>()? != *mark {
-            return Err("it has another mark");
+            return Err("it does not begin with the expected magic bytes");
         }
         if crc32c::crc32c(checked) != u32::from_be_bytes(*checksum) {
             return Err("its checksum does not match");

@@ -38,14 +38,14 @@ impl TierError {
     /// The object `key` does not exist.
     pub fn missing(key: &str) -> TierError {
         TierError::Missing(format!(
-            "the object {key} is missing from the store; restore it, or pass its records with \
-             kafka-delete-records.sh"
+            "the object {key} is missing from the object store; restore it, or skip its records \
+             with kafka-delete-records.sh"
         ))
     }
 
     pub(crate) fn damaged(key: &str, why: &str) -> TierError {
         TierError::Damaged(format!(
-            "the object {key} is damaged ({why}); restore it, or pass its records with \
+            "the object {key} is damaged ({why}); restore it, or skip its records with \
              kafka-delete-records.sh"
         ))
     }

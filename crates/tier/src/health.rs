@@ -155,7 +155,9 @@ impl Health {
             if let TierError::Store(error) = error { Some(discriminant(error)) } else { None };
         let effect = match sort {
             Sort::Delete => "cannot delete an object of a tier; trying again later",
-            _ => "cannot use the store of tiered topics; local records stay until it has them",
+            _ => {
+                "cannot use the object store of tiered topics; records stay on the local disk until they are uploaded"
+            }
         };
         log_limited!(warn, format!("{sort:?} {kind:?}"), %error, "{effect}");
     }

@@ -193,8 +193,9 @@ impl Manifest {
         let Some(id) = &manifest.master_key else { return Ok(manifest) };
         let no_key = |problem: &str| {
             TierError::NoKey(format!(
-                "the object {key} is sealed under the master key {id}, {problem}; give all brokers \
-                 the same keys in millrace.encryption.key.file or millrace.encryption.key.command"
+                "the object {key} is encrypted with the master key {id}, {problem}; give all \
+                 brokers the same keys in millrace.encryption.key.file or \
+                 millrace.encryption.key.command"
             ))
         };
         let plain = match keys.map(|keys| keys.unseal(covered, sealed)) {

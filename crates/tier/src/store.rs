@@ -166,8 +166,8 @@ impl Store {
         }
         let state = if found.is_some() { "has another content" } else { "does not exist" };
         let why = format!(
-            "{} {state}, so this is not the store that has the cluster's records; correct \
-             millrace.remote.url, or mount the folder",
+            "{} {state}, so this is not the object store that has the cluster's records; correct \
+             millrace.remote.url, or mount the directory",
             self.objects.name(&key)
         );
         self.noted(Sort::Identity, Err(ObjectError::WrongBucket(why)))
@@ -263,7 +263,8 @@ impl Store {
             Ok(Some(bytes)) => Ok(bytes),
             Ok(None) if self.is_unconfirmed.load(Ordering::Relaxed) => {
                 Err(TierError::Store(ObjectError::WrongBucket(format!(
-                    "{} lacks {key}, and no other broker has confirmed this store; check millrace.remote.url",
+                    "{} lacks {key}, and no other broker has confirmed this object store; check \
+                     millrace.remote.url",
                     self.url()
                 ))))
             }

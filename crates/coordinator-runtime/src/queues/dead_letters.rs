@@ -126,10 +126,10 @@ impl SharePartition {
                 }
                 Some(Err(error @ ErrorCode::InvalidRecord)) => {
                     let hint = "a compacted topic takes no dead letter without a key";
-                    return Err(format!("its partition {index} answers {error}; {hint}"));
+                    return Err(format!("its partition {index} returns {error}; {hint}"));
                 }
-                Some(Err(error)) => return Err(format!("its partition {index} answers {error}")),
-                None => return Err(format!("its partition {index} has no leader that answers")),
+                Some(Err(error)) => return Err(format!("its partition {index} returns {error}")),
+                None => return Err(format!("its partition {index} has no leader that responds")),
             }
         }
     }

@@ -98,7 +98,8 @@ impl Queues {
                 }
                 Err(error) if is_overdue(&backoff) => log_limited!(
                     warn, &**group, group = &**group, %error,
-                    "cannot read from a tier where a share group goes on, so its members wait; check the store"
+                    "cannot read the tiered records at a share group's next offset, so its \
+                     members wait; check the object store"
                 ),
                 Err(_) => {}
             }

@@ -100,7 +100,7 @@ impl Schemas {
 
 /// The reply if a change may have happened or not.
 pub(super) fn in_doubt() -> Reply {
-    let why = "The leader of the schema registry did not answer, so the change may have happened or not; look before you repeat it.";
+    let why = "The leader of the schema registry did not respond, so the change may or may not have been applied; check before you repeat it.";
     Reply::Refused(Code::TimedOut.because(why))
 }
 

@@ -157,7 +157,7 @@ pub enum CloseReason {
     #[error("there are too many connections")]
     NoPlace,
     /// A request without an answer failed.
-    #[error("a request that expects no answer failed")]
+    #[error("a request that expects no response failed")]
     Unanswerable,
     /// A request called [`ConnectionHandle::close`].
     #[error("the broker closed it")]
@@ -178,7 +178,7 @@ pub enum CloseReason {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// An answer could not be written.
-    #[error("cannot write an answer: {0}")]
+    #[error("cannot write a response: {0}")]
     Write(#[from] io::Error),
 }
 
@@ -226,7 +226,7 @@ pub enum RequestError {
         version: i16,
     },
     /// The budget for waiting requests and unsent answers has no room.
-    #[error("the node's budget `waiting` has no room for a request or an answer of this size")]
+    #[error("the node's budget `waiting` has no space for a request or a response of this size")]
     NoRoom,
     /// The client did not re-authenticate in time (KIP-368).
     #[error("the session has expired")]

@@ -126,7 +126,11 @@ impl NodeTls {
             let settings = settings.clone();
             let reloaded = self.host.tasks.blocking(move || reloading.reload(&settings)).await;
             if let Err(why) = &reloaded {
-                log_limited!(error, why, "{why}; the listener keeps its old TLS stores");
+                log_limited!(
+                    error,
+                    why,
+                    "{why}; the listener keeps its old key store and trust store"
+                );
             }
             metrics.tls_stores_checked(
                 stores.listener(),

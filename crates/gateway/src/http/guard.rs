@@ -69,7 +69,7 @@ async fn run_in_time(state: &State, mut request: Request, next: Next) -> Respons
     loop {
         let due = *deadline.0.lock();
         if state.now() >= due {
-            let late = "The cluster did not answer in time; a write may still happen.";
+            let late = "The cluster did not respond in time; a write may still happen.";
             return Error::new(504, late).into_response();
         }
         if let Ok(response) = tokio::time::timeout_at(due, &mut running).await {

@@ -15,9 +15,9 @@ pub enum Reason {
     BadLogin,
     #[error("the gateway takes a name and a password, and no other method of authentication")]
     BadLoginMethod,
-    #[error("the user lacks a right; `millrace security check` names the rule")]
+    #[error("the user lacks a permission; `millrace security check` names the rule")]
     NotAuthorized,
-    #[error("the cluster does not answer")]
+    #[error("the cluster does not respond")]
     Unavailable,
     #[error("the device has been silent for too long")]
     Silent,
@@ -44,7 +44,7 @@ pub enum Reason {
     AboveDeviceLimit,
     #[error("the route's topic does not exist; create it")]
     NoTopic,
-    #[error("the subscriber is behind with messages that may have been erased or deleted")]
+    #[error("the subscriber has not yet received messages that may have been erased or deleted")]
     Outdated,
     #[error("the route's topic is missing or fails, and the message has QoS 0")]
     TopicFails,

@@ -265,7 +265,7 @@ pub(crate) fn delayed_if_asked(disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
     else {
         return disk;
     };
-    tracing::warn!(seed, "{DELAY_NOTICE}; unset {DELAY_SEED_VARIABLE} to end that");
+    tracing::warn!(seed, "{DELAY_NOTICE}; unset {DELAY_SEED_VARIABLE} to turn the delays off");
     let pauses = crate::Mutex::new(Pauses::new(seed));
     let pace = move |call| {
         let pause = {

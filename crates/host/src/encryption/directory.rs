@@ -49,7 +49,8 @@ pub enum KeysFileError {
     Foreign,
     /// The master key with this id is not given.
     #[error(
-        "it needs the master key '{0}'; add that key, or if the key is gone for good, replace the directory with an empty one"
+        "it needs the master key '{0}'; add that key, or if the key is permanently lost, replace \
+         the directory with an empty one"
     )]
     UnknownKey(String),
     /// The master key with this id is another one than the one that sealed the files.

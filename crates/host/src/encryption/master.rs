@@ -170,5 +170,5 @@ fn parse_line(line: &[u8]) -> Result<(&str, Key), &'static str> {
     }
     let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(encoded.trim()).unwrap_or_default());
     let key = Key::from_bytes(&bytes);
-    Ok((id.trim(), key.ok_or("has no key of 256 bits; make one with: openssl rand -base64 32")?))
+    Ok((id.trim(), key.ok_or("has no key of 256 bits; create one with: openssl rand -base64 32")?))
 }

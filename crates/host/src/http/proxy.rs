@@ -58,7 +58,10 @@ async fn open(host: &Host, proxy: &Intercept, url: &Uri) -> io::Result<BoxStream
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         if head.len() >= MAX_HEAD_BYTES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "its answer does not end"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "its response is incomplete or too long",
+            ));
         }
         head.push(stream.read_u8().await?);
     }
@@ -68,8 +71,8 @@ async fn open(host: &Host, proxy: &Intercept, url: &Uri) -> io::Result<BoxStream
         Some(status) => {
             let kind =
                 if status >= 500 { io::ErrorKind::Other } else { io::ErrorKind::InvalidData };
-            Err(io::Error::new(kind, format!("it answers with the status {status}")))
+            Err(io::Error::new(kind, format!("it responds with the status {status}")))
         }
-        None => Err(io::Error::new(io::ErrorKind::InvalidData, "its answer is not HTTP")),
+        None => Err(io::Error::new(io::ErrorKind::InvalidData, "its response is not HTTP")),
     }
 }

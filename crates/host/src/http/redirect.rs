@@ -45,7 +45,7 @@ fn resolve(client: &HttpClient, location: &str) -> Result<(Url, bool), &'static 
     if !to.as_str().parse().is_ok_and(|url| super::is_plain(&url)) {
         Err(UNUSABLE)
     } else if from.scheme() == "https" && to.scheme() != "https" {
-        Err("it is redirected from https to http, where the answer could be replaced")
+        Err("it is redirected from https to http, where the response could be replaced")
     } else if !is_same_origin && client.tls.as_ref().is_some_and(|tls| !tls.chain().is_empty()) {
         Err("it is redirected to another server, which must not get the client's certificate; \
              set the URL of that server")

@@ -76,10 +76,10 @@ async fn refusals_and_large_or_late_answers_are_errors() {
         (moved("http://a:hidden@127.0.0.1/"), "something else than a plain http(s) URL"),
         ("200 OK\r\ncontent-length: 999999999999\r\n\r\n123456789", "more than 8 bytes"),
         ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n9\r\n123456789\r\n", "more than 8 bytes"),
-        ("200 OK\r\ncontent-length: 3\r\n\r\ny", "no answer within 50 ms"),
+        ("200 OK\r\ncontent-length: 3\r\n\r\ny", "no response within 50 ms"),
     ] {
         let (mut client, _server) = play(None, vec![vec![answer]]).await;
-        if expected.starts_with("no answer") {
+        if expected.starts_with("no response") {
             client.timeout = Duration::from_millis(50);
         }
         let why = client.get().await.unwrap_err().0;
@@ -92,7 +92,7 @@ async fn without_a_trust_store_a_private_authority_is_refused() {
     let (trusting, _server) = play(Some(node("")), vec![vec![YES]]).await;
     let client = HttpClient::new(&host(), &trusting.url.to_string(), None, trusting.timeout, 8);
     let why = client.unwrap().get().await.unwrap_err();
-    assert!(why.0.contains("CN=node is not signed by an authority"), "{why}");
+    assert!(why.0.contains("CN=node is not signed by a CA"), "{why}");
     assert!(!why.is_retriable());
 }
 

@@ -57,7 +57,7 @@ impl Names {
         }
         let known = known.borrow();
         if known.addresses.is_empty() {
-            let why = known.failure.as_deref().unwrap_or("the name server does not answer");
+            let why = known.failure.as_deref().unwrap_or("the name server does not respond");
             return Err(io::Error::other(format!("cannot look up {host}: {why}")));
         }
         Ok(known.addresses.clone())

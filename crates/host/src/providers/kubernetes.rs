@@ -83,7 +83,7 @@ impl<'a> Objects<'a> {
         let body = body.expect("a request does not panic").map_err(|why| {
             format!("{why}; check that {path} exists and that the pod's service account may get it")
         })?;
-        serde_json::from_slice(&body).map_err(|_| format!("the answer of {url} is not JSON"))
+        serde_json::from_slice(&body).map_err(|_| format!("the response of {url} is not JSON"))
     }
 
     fn url(&self, path: &str) -> Result<String, String> {

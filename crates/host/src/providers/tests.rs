@@ -71,7 +71,7 @@ async fn secrets_and_config_maps_come_from_the_api_server() {
         ("${secrets:gone:a}", "", "404 Not Found; check that gone exists"),
         ("${secrets:own/../ca:a.crt}", "", "must be NAMESPACE/NAME"),
         ("${secrets:ca:a.crt}", "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_HOST is not set"),
-        ("${secrets:ca:a.crt}", &format!("{authority}/stranger.pem"), "not signed by an authority"),
+        ("${secrets:ca:a.crt}", &format!("{authority}/stranger.pem"), "not signed by a CA"),
     ] {
         let why = value(reference, variable).unwrap_err().0;
         assert!(why.contains(words) && !why.contains("of-the-pod"), "{why}");

@@ -63,8 +63,7 @@ impl<'a> Search<'a> {
             return Ok(());
         }
         let issuer = subject::print(leaf.issuer());
-        let fault =
-            format!("is not signed by an authority of the trust store; its issuer is {issuer}");
+        let fault = format!("is not signed by a CA in the trust store; its issuer is {issuer}");
         progress.refusal.map_or_else(|| blame(leaf, &fault), Err)
     }
 
@@ -152,7 +151,8 @@ pub(super) fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Re
 /// Checks that `issuer` may sign the certificates `below`, which begin with the peer's certificate.
 fn check_issuer(issuer: Link<'_>, below: &[Link<'_>]) -> Result<(), TlsError> {
     if !may_issue(issuer) {
-        let fault = "has signed another, but is no authority: it needs CA:TRUE and keyCertSign";
+        let fault =
+            "has signed another certificate, but is not a CA: it needs CA:TRUE and keyCertSign";
         return blame(issuer, fault);
     }
     let constraints = issuer.basic_constraints().ok().flatten();
@@ -176,7 +176,7 @@ fn check_names(authority: Link<'_>, below: &[Link<'_>]) -> Result<(), TlsError> 
 /// Any policy is acceptable, so policies decide nothing unless an authority demands one.
 fn check_extensions(certificate: Link<'_>) -> Result<(), TlsError> {
     if certificate.extensions_map().is_err() {
-        return blame(certificate, "has an extension twice: have it issued anew");
+        return blame(certificate, "has an extension twice: have it issued again");
     }
     for extension in certificate.iter_extensions() {
         let is_obeyed = match extension.parsed_extension() {

@@ -56,7 +56,8 @@ pub(super) fn trusted(
         return store.certificates().map_err(|why| store.unusable(&why));
     }
     if settings.client_auth()? != ClientAuth::None {
-        let warning = "every public authority can vouch for a client: set ssl.truststore.location";
+        let warning =
+            "a client certificate from any public CA is accepted: set ssl.truststore.location";
         warnings.push(warning.to_owned());
     }
     pem::certificates(settings.trust_file.content()?)

@@ -195,7 +195,7 @@ fn a_cut_or_changed_jks_store_is_noticed() {
 
 #[tokio::test]
 async fn certificates_are_judged_on_both_sides_in_both_protocols() {
-    const UNTRUSTED: &str = "is not signed by an authority";
+    const UNTRUSTED: &str = "is not signed by a CA";
     const NO_HOST: &str = "does not name the host localhost";
     // The chain, the trust store, and the verdicts on a client and on a server.
     for (chain, trusted, verdicts) in [
@@ -215,7 +215,7 @@ async fn certificates_are_judged_on_both_sides_in_both_protocols() {
         ("other-host", "ca", ["ok", NO_HOST]),
         ("renewed", "renewed", ["ok"; 2]),
         ("by-node", "ca node", [UNTRUSTED; 2]),
-        ("by-node node", "ca node", ["CN=node has signed another, but is no authority"; 2]),
+        ("by-node node", "ca node", ["CN=node has signed another certificate, but is not a CA"; 2]),
         ("by-version-1", "ca version-1", [UNTRUSTED; 2]),
         ("expired", "ca expired", ["CN=alice expired on"; 2]),
         ("server-only", "ca", ["lacks clientAuth", "ok"]),

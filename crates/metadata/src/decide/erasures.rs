@@ -31,7 +31,8 @@ pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Re
         order.topics.iter().try_for_each(|topic| check_topic(image, topic))?;
         if image.open_erasures().len() >= MAX_OPEN_ERASURES {
             let why = format!(
-                "{MAX_OPEN_ERASURES} erasures are open; `millrace erase --status` says what they wait for, and --cancel ends one."
+                "{MAX_OPEN_ERASURES} erasures are open; `millrace erase --status` says what they \
+                 wait for, and --cancel cancels one."
             );
             return refuse(ErrorCode::PolicyViolation, why);
         }
@@ -86,8 +87,8 @@ pub fn cancel_erasure(image: &Image, id: Uuid, now: Timestamp) -> Decision<Resul
         // An older release would report it as complete.
         Some(_) if !image.has_store_owners() => refuse(
             ErrorCode::UnsupportedVersion,
-            "This needs a finalized upgrade, which ends the way back to older releases; run: \
-             millrace features upgrade --feature millrace.records.version=8",
+            "This needs a finalized upgrade, after which you cannot downgrade to an older \
+             release; run: millrace features upgrade --feature millrace.records.version=8",
         ),
         Some(order) => {
             draft.end_erasure(Erasure { is_cancelled: true, ..order.completed(now) });

@@ -50,8 +50,8 @@ impl Image {
             return Ok(());
         }
         let why = format!(
-            "The topic {topic} holds the schema registry, so it cannot {change}; `millrace schemas \
-             adopt --undo` ends the registry."
+            "The topic {topic} holds the schema registry, so it cannot {change}; `millrace \
+             schemas adopt --undo` turns the registry off."
         );
         refuse(ErrorCode::InvalidTopicException, why)
     }
@@ -83,7 +83,9 @@ impl Draft {
     ) -> Result<(), Refusal> {
         // The older AlterConfigs deletes each setting that it does not name.
         if self.image.is_registry(topic) && !settings.contains_key(REGISTRY_MARK) {
-            return refuse_mark("keep that setting; only the value false ends the schema registry");
+            return refuse_mark(
+                "keep that setting; only the value false turns the schema registry off",
+            );
         }
         if is_true(settings, REGISTRY_MARK) {
             let resource = Resource { kind: ResourceKind::Topic, name: topic.to_owned() };
@@ -116,8 +118,9 @@ impl Draft {
             return Ok(());
         }
         let why = format!(
-            "The schema registry needs a finalized upgrade, which ends the way back to older releases; \
-             run: millrace features upgrade --feature {RECORDS_FEATURE}={SCHEMA_REGISTRY}"
+            "The schema registry needs a finalized upgrade, after which you cannot downgrade to \
+             an older release; run: millrace features upgrade --feature \
+             {RECORDS_FEATURE}={SCHEMA_REGISTRY}"
         );
         refuse(ErrorCode::UnsupportedVersion, why)
     }

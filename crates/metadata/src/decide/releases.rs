@@ -90,7 +90,9 @@ pub(super) fn check_readers(image: &Image, voters: &[BrokerId], level: i16) -> R
     for (id, features) in brokers.chain(voters) {
         let problem = match features {
             Some(features) if supports(features, RECORDS_FEATURE, level) => continue,
-            Some(_) => "runs an older release; upgrade it, or unregister a broker that is gone",
+            Some(_) => {
+                "runs an older release; upgrade it, or unregister a broker that was removed permanently"
+            }
             None => "has never registered; start it",
         };
         let why = format!(
@@ -181,8 +183,9 @@ impl Draft {
             return Ok(());
         }
         let why = format!(
-            "Tiers and erasures need a finalized upgrade, which ends the way back to older releases; \
-             run: kafka-features.sh upgrade --feature {RECORDS_FEATURE}={SHARED_STATES}"
+            "Tiers and erasures need a finalized upgrade, after which you cannot downgrade to an \
+             older release; run: kafka-features.sh upgrade --feature \
+             {RECORDS_FEATURE}={SHARED_STATES}"
         );
         refuse(ErrorCode::UnsupportedVersion, why)
     }

@@ -38,7 +38,10 @@ impl Draft {
     /// INVALID_REQUEST.
     pub(super) fn change_owner(&mut self, change: OwnerChange) -> Result<(), Refusal> {
         if !self.image.has_store_owners() {
-            return refuse(ErrorCode::UnsupportedVersion, "The cluster claims no store yet.");
+            return refuse(
+                ErrorCode::UnsupportedVersion,
+                "The cluster does not own an object store yet.",
+            );
         }
         let known = self.image.store_owner();
         let generation = known.map_or(0, |known| known.claim.generation);
@@ -48,7 +51,10 @@ impl Draft {
         let owner = match change {
             OwnerChange::ForgetHome => return self.forget_home(),
             _ if self.image.tier_home().is_none() => {
-                return refuse(ErrorCode::InvalidRequest, "The cluster has no home in a store.");
+                return refuse(
+                    ErrorCode::InvalidRequest,
+                    "The cluster has no directory in an object store.",
+                );
             }
             OwnerChange::Renew { claim, .. } | OwnerChange::BeginAdoption { claim, .. }
                 if is_recorded(claim) =>

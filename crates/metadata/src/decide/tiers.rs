@@ -155,7 +155,10 @@ fn check_manifest(
     to: &Tier,
 ) -> Result<(), Refusal> {
     if image.tier_home().is_none() {
-        return refuse(ErrorCode::InvalidRequest, "The cluster has no home in the store yet.");
+        return refuse(
+            ErrorCode::InvalidRequest,
+            "The cluster has no directory in the object store yet.",
+        );
     }
     if known.manifest != replaces {
         return refuse(ErrorCode::InvalidUpdateVersion, "The tier has another manifest.");
@@ -184,7 +187,10 @@ pub(super) fn check_home(image: &Image, home: &str) -> Result<(), Refusal> {
         return refuse(ErrorCode::UnsupportedVersion, "No topic has had a tier yet.");
     }
     if home.is_empty() || home.len() > MAX_TIER_HOME_BYTES || home.contains('/') {
-        return refuse(ErrorCode::InvalidRequest, "The home is not the name of a folder.");
+        return refuse(
+            ErrorCode::InvalidRequest,
+            "The cluster's location in the object store is not a valid directory name.",
+        );
     }
     Ok(())
 }
@@ -202,8 +208,8 @@ pub(super) fn check_store(image: &Image, features: &[FeatureRange]) -> Result<()
     let tiered = image.tiered_topics().next().and_then(|(topic, _)| image.topic(topic));
     let Some(topic) = tiered.filter(|_| !has_store(features)) else { return Ok(()) };
     let why = format!(
-        "Unable to register because the topic {} has tiered storage, and this broker has no store; \
-         set remote.log.storage.system.enable=true and millrace.remote.url.",
+        "Unable to register because the topic {} has tiered storage, and this broker has no \
+         object store; set remote.log.storage.system.enable=true and millrace.remote.url.",
         topic.name
     );
     refuse(ErrorCode::UnsupportedVersion, why)
@@ -245,8 +251,9 @@ impl Draft {
         let lacking = self.image.brokers().find(|broker| !has_store(&broker.features));
         let Some(broker) = lacking else { return Ok(()) };
         let why = format!(
-            "All brokers need a store before a topic has tiered storage, but broker {} has none; set \
-             remote.log.storage.system.enable=true there, or unregister a broker that is gone.",
+            "All brokers need an object store before a topic has tiered storage, but broker {} \
+             has none; set remote.log.storage.system.enable=true there, or unregister a broker \
+             that was removed permanently.",
             broker.id
         );
         refuse(ErrorCode::UnsupportedVersion, why)

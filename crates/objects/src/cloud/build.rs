@@ -111,7 +111,8 @@ fn require_keys(provider: Provider, options: &Options) -> Result<(), ObjectError
         return Ok(());
     }
     Err(ObjectError::Denied(format!(
-        "the store has no keys; give the options {wanted}, or choose the machine's credentials"
+        "the object store has no keys; give the options {wanted}, or choose the machine's \
+         credentials"
     )))
 }
 
@@ -174,7 +175,7 @@ fn complete_s3(bucket: &str, options: &mut Options) -> Result<(), ObjectError> {
             format!("https://s3.{region}.{domain}")
         }
         (None, None) => {
-            let why = "S3 needs a region for Amazon's store, or an endpoint for another";
+            let why = "S3 needs a region for Amazon S3, or an endpoint for another provider";
             return Err(ObjectError::invalid(why));
         }
     };

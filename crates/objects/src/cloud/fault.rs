@@ -67,7 +67,7 @@ impl Fault {
             (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
                 (Denied, "renew the session token, or use the machine's credentials")
             }
-            (401 | 403, _) => (Denied, "check the keys, their rights and the clock"),
+            (401 | 403, _) => (Denied, "check the keys, their permissions and the clock"),
             (501, _) => {
                 (Invalid, "it must support If-None-Match, and may need checksum_algorithm=none")
             }
@@ -79,7 +79,7 @@ impl Fault {
         };
         let server = if purpose == Purpose::Login { "source of credentials" } else { "store" };
         let answer = format!("{status} {code}");
-        Fault::Error(kind(format!("the {server} answers {}; {advice}", answer.trim_end())))
+        Fault::Error(kind(format!("the {server} returns {}; {advice}", answer.trim_end())))
     }
 
     /// The fault that an error of `object_store` stands for.
@@ -93,7 +93,7 @@ impl Fault {
         if let Some(status) = status {
             return Fault::of_status(Purpose::Object, status, "");
         }
-        let why = format!("an answer or a credential cannot be used: {}", reason(error));
+        let why = format!("a response or a credential cannot be used: {}", reason(error));
         Fault::Error(ObjectError::Invalid(why))
     }
 
@@ -106,7 +106,7 @@ impl From<Fault> for ObjectError {
     fn from(fault: Fault) -> ObjectError {
         match fault {
             Fault::Error(error) => error,
-            unasked => ObjectError::Invalid(format!("the store says that {unasked}")),
+            unasked => ObjectError::Invalid(format!("the object store says that {unasked}")),
         }
     }
 }

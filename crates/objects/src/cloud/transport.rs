@@ -93,7 +93,7 @@ impl Connector {
         server.request(head.method.as_str(), target, &headers, body).await.map_err(|error| {
             if error.0.contains("was silent") {
                 ObjectError::Unavailable(format!(
-                    "{error}; a slow store needs a larger stall_timeout_ms"
+                    "{error}; a slow object store needs a larger stall_timeout_ms"
                 ))
             } else if error.is_retriable() {
                 ObjectError::Unavailable(error.0)
@@ -139,7 +139,7 @@ impl Service {
         }
         // The library would take any web page for an empty listing.
         if is_listing && !begins_a_listing(answer.body()) {
-            let why = "the answer is no listing; check the endpoint";
+            let why = "the response is not an object listing; check the endpoint";
             return Err(Fault::Error(ObjectError::invalid(why)));
         }
         complete(&mut answer, is_listing);

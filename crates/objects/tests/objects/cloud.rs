@@ -167,7 +167,9 @@ async fn listings_of_google_are_read_and_a_web_page_is_none() {
         assert_eq!(store.scan("", &mut |keys| keys != ["a"]).await, Ok(false));
         assert_eq!(mock.heads().len(), before + 1, "a scan stops after the page that was wanted");
         assert_eq!(store.scan("", &mut |_| true).await, Ok(true));
-        assert!(store.list("page/").await.unwrap_err().to_string().contains("is no listing"));
+        assert!(
+            store.list("page/").await.unwrap_err().to_string().contains("is not an object listing")
+        );
     }
 }
 

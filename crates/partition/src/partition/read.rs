@@ -202,7 +202,7 @@ impl ColdPlan<'_> {
     fn tier(&self) -> Result<(&Tiers, TierRef), RecordsError> {
         let Partition { all, id } = self.partition;
         let lacks = |why: &str| RecordsError::Unreadable(why.to_owned());
-        let tiers = all.tiers.as_ref().ok_or_else(|| lacks("this broker has no store"))?;
+        let tiers = all.tiers.as_ref().ok_or_else(|| lacks("this broker has no object store"))?;
         let tier = with_pointer(&all.node.image(), id, self.pointer);
         Ok((tiers, tier.ok_or_else(|| lacks("the topic was deleted"))?))
     }

@@ -134,13 +134,14 @@ impl Holder {
         let url = self.tiers.remote.store().url();
         Some(if others_run {
             TierError::Store(ObjectError::WrongBucket(format!(
-                "no other broker writes to {url}, so it may be a copy or a former store; this broker \
-                 uploads nothing there. Give all brokers the same store in millrace.remote.url"
+                "no other broker writes to {url}, so it may be a copy or a former object store; \
+                 this broker uploads nothing there. Give all brokers the same object store in \
+                 millrace.remote.url"
             )))
         } else {
             TierError::Local(format!(
                 "no other broker runs that could confirm {url}, so this broker uploads nothing; \
-                 start another broker, or unregister those that are gone"
+                 start another broker, or unregister the brokers that were removed permanently"
             ))
         })
     }
@@ -172,8 +173,8 @@ impl Holder {
         *self.tiers.garbage.lock() = Agenda::default();
         let store = self.tiers.remote.store();
         store.note_ownership(Some(format!(
-            "another copy of this cluster has used {} since these disks were copied from it or put \
-             back, so this one neither uploads nor deletes; see `millrace doctor`",
+            "another copy of this cluster has used {} since these disks were copied from it or \
+             restored, so this cluster neither uploads nor deletes; see `millrace doctor`",
             store.url()
         )));
     }

@@ -108,8 +108,9 @@ fn before_damage(
     let intact = segments.partition_point(|one| one.end <= at);
     if intact == 0 && !segments.is_empty() {
         return Err(TierError::Local(format!(
-            "the local log is damaged at offset {at}, so later records stay on the disk until another \
-             replica leads or the damaged ones expire; see \"Damaged data\" in the manual"
+            "the local log is damaged at offset {at}, so later records stay on the disk until \
+             another replica leads or the damaged records expire; see \"Damaged data\" in the \
+             manual"
         )));
     }
     Ok(&segments[..intact])

@@ -77,8 +77,9 @@ impl StoreOrder {
             StoreStep::of(self.request.step).ok_or_else(|| invalid("The step is unknown."))?;
         let image = self.node.image();
         if !image.has_store_owners() {
-            let why = "This needs a finalized upgrade, which ends the way back to older releases; \
-                       run: millrace features upgrade --feature millrace.records.version=8";
+            let why = "This needs a finalized upgrade, after which you cannot downgrade to an \
+                 older release; run: millrace features upgrade --feature \
+                 millrace.records.version=8";
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
         }
         match step {
@@ -88,7 +89,9 @@ impl StoreOrder {
             StoreStep::Attach => return Box::pin(self.attach()).await,
             _ => {}
         }
-        let home = image.tier_home().ok_or_else(|| invalid("This cluster has used no store."))?;
+        let home = image
+            .tier_home()
+            .ok_or_else(|| invalid("This cluster has not used an object store."))?;
         let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
         let mut answer = ManageStoreResponse {
             error_message: None,
@@ -116,7 +119,9 @@ impl StoreOrder {
             (StoreStep::Begin, _) if is_holder || claims.wait.is_zero() => {
                 self.begin(home, &claims).await.map_err(refusal_of)?;
             }
-            (StoreStep::Begin, _) => return Err(invalid("Another cluster still uses the store.")),
+            (StoreStep::Begin, _) => {
+                return Err(invalid("Another cluster still uses the object store."));
+            }
             (StoreStep::Survey, _) | (StoreStep::Move, Some(_)) => {
                 answer.partitions = self.next_partitions(&image, step).await?;
             }
@@ -133,7 +138,7 @@ impl StoreOrder {
     async fn forget(&self, image: &Image) -> Result<(), Refusal> {
         if let Some(topic) = image.tiered_topics().find_map(|(topic, _)| image.topic(topic)) {
             return Err(invalid(format!(
-                "The topic {} has a tier in this store; delete the topic or its tier first.",
+                "The topic {} has a tier in this object store; delete the topic or its tier first.",
                 topic.name
             )));
         }
@@ -154,7 +159,11 @@ impl StoreOrder {
         let change =
             OwnerChange::BeginAdoption { claim, lacking_epochs: self.request.lacking_epochs };
         self.tiers.make_claim(&self.node, home, TierChange::Owner(change), claim).await?;
-        tracing::warn!(home, generation, "an operator has this cluster take its store over");
+        tracing::warn!(
+            home,
+            generation,
+            "this cluster takes over its object store, as an operator has requested"
+        );
         Ok(())
     }
 
@@ -265,8 +274,8 @@ impl StoreOrder {
             return Ok(());
         }
         Err(TierError::Local(format!(
-            "the newest manifest in {} is not encrypted, so any writer of the store may have made it; \
-             give --allow-plain if it was written without a master key",
+            "the newest manifest in {} is not encrypted, so any writer of the object store may \
+             have created it; give --allow-plain if it was written without a master key",
             tier.prefix
         )))
     }
@@ -325,8 +334,8 @@ impl StoreOrder {
         if (has_diverged && !self.request.drops_diverged)
             || (*finding == StoreFinding::Uncompared && !self.request.drops_uncompared)
         {
-            let why =
-                "it has taken records meanwhile; stop its producers, and run the command again";
+            let why = "it has received records in the meantime; stop its producers, and run the command \
+                 again";
             return Err(TierError::Local(why.to_owned()));
         }
         let mut change = Change::begin_from(&self.node, &self.tiers, known, newer, *epoch).await?;

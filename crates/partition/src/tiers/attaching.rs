@@ -70,8 +70,8 @@ impl StoreOrder {
         let store = self.tiers.remote.store();
         if home.contains('/') || !store.has_identity(home).await.map_err(refusal_of)? {
             return Err(invalid(format!(
-                "{}{home} is not the folder of a cluster; check millrace.remote.url, and leave the \
-                 folder out to see those that there are.",
+                "{}{home} is not the directory of a cluster; check millrace.remote.url, and omit \
+                 the directory to list the available ones.",
                 store.url()
             )));
         }
@@ -87,11 +87,11 @@ impl StoreOrder {
         match image.tiered_topics().find_map(|(topic, _)| image.topic(topic)) {
             None => Ok(false),
             Some(_) if is_own => Err(invalid(
-                "This cluster does not own its store yet; run `millrace tier adopt` first.",
+                "This cluster does not own its object store yet; run `millrace tier adopt` first.",
             )),
             Some(topic) => Err(invalid(format!(
-                "A cluster has one folder in its store, and the topic {} has a tier in another one; \
-                 attach in a cluster without tiered topics.",
+                "A cluster has one directory in its object store, and the topic {} has a tier in \
+                 another one; attach in a cluster without tiered topics.",
                 topic.name
             ))),
         }
@@ -195,7 +195,7 @@ impl StoreOrder {
         let (tier, manifest) = remote.newer_tier(&empty, &listed).await?.ok_or_else(|| {
             TierError::Local(format!(
                 "{prefix} has objects, but no readable manifest; restore one from the bucket's \
-                 versions, or move that folder out of the store"
+                 versions, or move that directory out of the object store"
             ))
         })?;
         Ok(Some(StoredPartition {
@@ -215,7 +215,7 @@ impl StoreOrder {
         let claims = self.tiers.remote.store().claims(home).await.map_err(refusal_of)?;
         let newest = claims.last().map_or(0, |claim| claim.generation);
         if newest.cast_signed() != self.request.generation {
-            return Err(invalid("Another cluster still uses this folder."));
+            return Err(invalid("Another cluster still uses this directory."));
         }
         if let Some(newest) = claims.last() {
             // The other brokers search for the newest claim as soon as the metadata has this home.
@@ -225,14 +225,17 @@ impl StoreOrder {
         let claim = StoreClaim { generation: newest.saturating_add(1), token };
         let change = TierChange::Enter { home: home.clone(), claim };
         self.tiers.make_claim(&self.node, home, change, claim).await.map_err(refusal_of)?;
-        tracing::warn!(home, "an operator has this cluster take over the folder of another one");
+        tracing::warn!(
+            home,
+            "this cluster takes over the directory of another cluster in the object store, as an operator has requested"
+        );
         Ok(self.answer())
     }
 
     pub(super) async fn attach(&self) -> Result<ManageStoreResponse, Refusal> {
         let folder = &self.request.folder;
         let id = tier_id_of(folder).filter(|_| !folder.contains('/'));
-        let id = id.ok_or_else(|| invalid("The folder is not that of a tier."))?;
+        let id = id.ok_or_else(|| invalid("The directory does not belong to a tier."))?;
         // A repeated request waits for the first.
         let _turn = self.tiers.turn(PartitionId { topic: TopicId(id.0), index: 0 }).await;
         if !self.check_home().await? {
@@ -297,7 +300,8 @@ impl StoreOrder {
 
     /// The topic without its pointers, and the number of its partitions. It refuses what CreateTopics would.
     fn check_topic(&self, partitions: &[StoredPartition]) -> Result<(StoredTopic, i32), Refusal> {
-        let last = partitions.last().ok_or_else(|| invalid("The folder has no object."))?;
+        let last =
+            partitions.last().ok_or_else(|| invalid("The directory contains no objects."))?;
         let counts = partitions.iter().map(|one| one.topic.partition_count);
         let count = counts.fold(last.tier.id.index.saturating_add(1), i32::max);
         let last_epoch = partitions.iter().map(|one| one.last_epoch.get()).fold(0, i32::max);

@@ -189,7 +189,7 @@ impl Tiers {
         if let Some(first) = missing.first() {
             let partition = name_of(&node.image(), tier.id);
             log_limited!(error, partition, partition, objects = missing.len(), error = %error(first),
-                "the store lacks objects of a tier");
+                "the object store lacks objects of a tier");
         }
     }
 

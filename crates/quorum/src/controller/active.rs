@@ -276,7 +276,7 @@ impl<'a> ActiveController<'a> {
             }
             ControllerEvent::BrokerDead(id, epoch) => {
                 if self.sessions.end(id, epoch) {
-                    tracing::info!(broker = %id, "a broker does not answer any more: fencing it");
+                    tracing::info!(broker = %id, "a broker has stopped responding: fencing it");
                     self.sweep();
                 }
             }
@@ -325,7 +325,7 @@ impl<'a> ActiveController<'a> {
         self.fencing = Some(self.queue_own_decision(Priority::Urgent, |image, sessions, now| {
             let decision = decide::fence(image, &sessions.expired(image, now));
             if !decision.reply.is_empty() {
-                tracing::info!(brokers = ?decision.reply, "fencing brokers whose session is over");
+                tracing::info!(brokers = ?decision.reply, "fencing brokers whose session has expired");
             }
             decision.map(drop)
         }));
@@ -375,7 +375,7 @@ impl<'a> ActiveController<'a> {
             let jumping = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
                 let decision = decide::jump_epochs(image, |range| random.range(range));
                 if decision.reply {
-                    tracing::info!("the quorum goes on without one of its controllers: leaving out the leader epochs and producer ids which that one may know");
+                    tracing::info!("the quorum continues without one of its controllers: skipping the leader epochs and producer ids that the missing controller may have assigned");
                 }
                 decision.map(drop)
             });

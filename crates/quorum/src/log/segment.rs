@@ -165,7 +165,7 @@ pub(super) fn scan(disk: &dyn Disk, path: &Path, is_last: bool) -> io::Result<Sc
     let (frames, end, unreadable) = split(&content);
     if unreadable > 0 {
         check_torn(&content, end, path, is_last)?;
-        tracing::warn!(path = %path.display(), end, "cut a torn tail off the metadata log");
+        tracing::warn!(path = %path.display(), end, "truncated a partial write at the end of the metadata log");
         file.set_len(end)?;
         file.sync_data()?;
     }

@@ -183,7 +183,7 @@ impl Cluster {
         let power = Arc::new(Power::default());
         let host = Host {
             disk: power.disk(),
-            fatal: Arc::new(|why| tracing::error!("the process ends at once: {why}")),
+            fatal: Arc::new(|why| tracing::error!("the process exits immediately: {why}")),
             metadata: Tasks::on(metadata.handle().clone()),
             ..Host::real(tasks.clone(), tasks)
         };

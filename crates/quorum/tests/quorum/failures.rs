@@ -318,7 +318,7 @@ fn a_panic_of_the_controller_ends_its_node() {
     assert!(decided.is_err());
     until("the node to say why it ends", || {
         let why = r#"the task "controller" ended in a panic: a decision went wrong"#;
-        (!logged(&["the process ends at once", why]).is_empty()).then_some(())
+        (!logged(&["the process exits immediately", why]).is_empty()).then_some(())
     });
 }
 

@@ -231,13 +231,13 @@ fn changes_that_cannot_work_are_refused() {
         (
             VoterChange::Move(cluster.id(2), cluster.place(3)),
             ErrorCode::RequestTimedOut,
-            "not answer",
+            "not respond",
         ),
     ] {
         cluster.expect_refusal(&change, code, text);
     }
     [3, 4].into_iter().for_each(|id| cluster.kill(id));
-    cluster.expect_refusal(&cluster.adding(4), ErrorCode::RequestTimedOut, "does not answer");
+    cluster.expect_refusal(&cluster.adding(4), ErrorCode::RequestTimedOut, "does not respond");
     cluster.expect_refusal(&cluster.removing(2), ErrorCode::InvalidRequest, "remove controller 3");
     [3, 2].into_iter().for_each(|id| cluster.change(&cluster.removing(id)));
     cluster.expect_refusal(&cluster.removing(1), ErrorCode::VoterNotFound, "the only voter");
@@ -371,7 +371,7 @@ fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
     cluster.start_all();
     cluster.expect_progress("before");
     cluster.kill(2);
-    until("the observer to be forgotten", || logged(&["removed silent observers"]).pop());
+    until("the observer to be forgotten", || logged(&["removed unresponsive observers"]).pop());
     cluster.expect_members(&[1], &[]);
     cluster.start(2).unwrap();
     cluster.expect_progress("back");
@@ -403,7 +403,7 @@ fn a_voter_from_before_the_third_was_added_waits_for_the_third() {
     put_back(&folder(&cluster, restored), &old);
     cluster.start(restored).unwrap();
     until("the restored voter to say whom it waits for", || {
-        logged(&["takes part in no election before controllers [3] answer"]).pop()
+        logged(&["does not take part in elections until controllers [3] respond"]).pop()
     });
     cluster.start(3).unwrap();
     cluster.expect_progress("after");

@@ -109,7 +109,7 @@ fn damaged_files_are_kept_and_their_voter_waits_for_both_others() {
     cluster.start(1).unwrap();
     cluster.start(2).unwrap();
     until("the voter to say whom it waits for", || {
-        logged(&["cannot rejoin the quorum before controllers [3] answer"]).pop()
+        logged(&["cannot rejoin the quorum until controllers [3] respond"]).pop()
     });
     assert!(!cluster.quorum(1).is_active() && !cluster.quorum(2).is_active());
     let mut inside = fs::read_dir(&damaged).unwrap().map(|file| file.unwrap().path());
@@ -168,7 +168,7 @@ fn voters_that_wait_for_all_lose_nothing_to_a_late_one() {
     cluster.start(1).unwrap();
     cluster.start(2).unwrap();
     until("a voter to say whom it waits for", || {
-        logged(&["takes part in no election before controllers [3] answer"]).pop()
+        logged(&["does not take part in elections until controllers [3] respond"]).pop()
     });
     cluster.start(3).unwrap();
     cluster.confirm("after", "1");
@@ -220,7 +220,7 @@ fn a_voter_without_files_gives_no_leader_a_majority_while_another_voter_is_silen
     cluster.start(emptied).unwrap();
     until("the voter to say whom it waits for", || {
         assert_eq!(cluster.get(emptied, "early"), None, "it has followed the leader");
-        logged(&["has no metadata", &format!("before controllers [{silent}] answer")]).pop()
+        logged(&["has no metadata", &format!("until controllers [{silent}] respond")]).pop()
     });
     cluster.start(silent).unwrap();
     cluster.confirm("after", "1");

@@ -143,9 +143,9 @@ impl Replica {
         if let Some((to, acknowledged)) = fx.refused_cut {
             log_limited!(
                 error, self.id, partition = %self.id, topic = %self.topic, %to, %acknowledged,
-                "the leader demands to cut records that this replica has acknowledged to it; the \
-                 replica keeps them and waits for a new leader; check the leader's disk, and \
-                 restart its broker"
+                "the leader asks this replica to truncate records that it has already \
+                 acknowledged; the replica keeps them and waits for a new leader; check the \
+                 leader's disk, and restart its broker"
             );
         }
     }

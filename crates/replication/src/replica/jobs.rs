@@ -171,7 +171,7 @@ impl Replica {
                     log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
                 Job::CopyAnew(_) => {
-                    log_grouped!(info, replica.id, "copying a compacted log anew, since the leader has dropped tombstones or markers that this replica never got, or lacks records by which this replica has compacted");
+                    log_grouped!(info, replica.id, "fetching a compacted log again from its start, because the leader has removed tombstones or transaction markers that this replica never received, or lacks records that this replica used for compaction");
                 }
                 Job::RestartAtTier | Job::NoteMatch(_) => {}
                 Job::Restart(_) if first_batches.is_some() => {}
@@ -220,7 +220,8 @@ impl Replica {
                     log_grouped!(
                         error,
                         format!("{}-{}", self.topic, self.id.index),
-                        "deleting committed records without a copy, since the disk has no room to set them aside",
+                        "deleting committed records without a copy, since the disk has no space \
+                         to set them aside",
                         %from,
                         to = %committed,
                         reason = reason.name()

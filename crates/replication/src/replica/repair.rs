@@ -109,9 +109,9 @@ impl Replica {
         if assignment.is_only_eligible_leader(self.shared.node) {
             log_limited!(
                 error, partition, %partition, topic = %self.topic,
-                "the partition takes no requests: its last in-sync replica lacks committed records \
-                 that another replica may have; compare the replicas with dump-log, and follow \
-                 \"Damaged data\" in the manual to let the longest one lead"
+                "the partition rejects all requests: its last in-sync replica lacks committed \
+                 records that another replica may have; compare the replicas with dump-log, and \
+                 follow \"Damaged data\" in the manual to let the longest one lead"
             );
         }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
@@ -140,7 +140,7 @@ impl Replica {
         let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
         if is_spare || (matches!(assignment, Assignment::Lead(_)) && may_lead_empty) {
             if !is_spare && failure == OpenFailure::Missing {
-                tracing::error!(partition = %self.id, topic = %self.topic, "the folder of this replica is gone, and the partition has no other replica; its records are lost, and the partition starts again with an empty log");
+                tracing::error!(partition = %self.id, topic = %self.topic, "the directory of this replica is missing, and the partition has no other replica; its records are lost, and the partition starts again with an empty log");
             }
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index, Some(self.id)).await;
@@ -173,7 +173,7 @@ impl Replica {
             if let Some(assignment) = assigned {
                 if !assignment.may_have_eligible_peer(self.shared.node) {
                     if matches!(assignment, Assignment::Lead(_)) {
-                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment or a snapshot of producers is missing, or may be an older one or that of another partition, since no other replica is eligible; check its records");
+                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment or a producer snapshot is missing, or may be outdated or belong to another partition, since no other replica is eligible; check its records");
                     }
                     return;
                 }
@@ -197,8 +197,8 @@ impl Replica {
         let mut backoff = IDLE_REPORTS;
         tracing::error!(
             %partition, %topic, %end, %committed,
-            "records that were committed are missing at the end of this log; it stays out of \
-             replication until another replica leads"
+            "records that were committed are missing at the end of this log; this replica stays \
+             out of replication until another replica leads"
         );
         while self.is_current() && !log.is_offline() {
             let assigned = self.lock().core.assignment_before_open().cloned();

@@ -74,7 +74,8 @@ impl Replica {
                     Ok(history) => log.restart_after(tier.end, Arc::new(history)).await,
                     Err(why) => {
                         log_limited!(warn, self.id, partition = %self.id, why,
-                            "this replica cannot begin at the end of its tier without a snapshot from the store; trying again");
+                            "this replica cannot start its log after the tiered records without a \
+                             producer snapshot from the object store; trying again");
                         backoff.pause().await;
                         continue;
                     }
@@ -86,7 +87,7 @@ impl Replica {
             }
             let at = tier.end;
             return restarted.inspect(|()| {
-                log_grouped!(info, self.id, "the log begins anew at the end of its tier", %at);
+                log_grouped!(info, self.id, "the local log starts again after the last tiered record", %at);
             });
         }
         Ok(())
@@ -94,7 +95,7 @@ impl Replica {
 
     async fn fetch_history(&self, tier: Tier) -> Result<History, String> {
         let source = self.shared.tier_source.read().clone();
-        let source = source.ok_or("this broker has no store yet")?;
+        let source = source.ok_or("this broker has no object store yet")?;
         let fetching = self.shared.stopping.run_until_cancelled(source.snapshot(self.id, tier));
         let snapshot = fetching.await.ok_or("this broker stops")??;
         let last = snapshot.epochs.iter().rfind(|(_, first)| *first < tier.end);

@@ -28,7 +28,7 @@ impl Draft<'_> {
         let body = self.read_settings(r#"{"compatibility": "FULL"}"#)?;
         if let Some(name) = unsupported(&body).next() {
             return Err(Code::Unsupported
-                .because(format!("This registry lacks the setting {name}; leave it out.")));
+                .because(format!("This registry does not support the setting {name}; omit it.")));
         }
         let level =
             if body["compatibility"].is_null() { "compatibilityLevel" } else { "compatibility" };

@@ -129,7 +129,7 @@ impl<'a> Draft<'a> {
             (SchemaType::Avro, "resolved") if version.schema.references.is_empty() => {}
             (SchemaType::Avro, "resolved") | (SchemaType::Protobuf, "ignore_extensions") => {
                 return Err(Code::Unsupported
-                    .because(format!("This registry lacks format={format}; leave it out.")));
+                    .because(format!("This registry does not support format={format}; omit it.")));
             }
             _ => {}
         }

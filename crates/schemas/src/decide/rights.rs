@@ -73,6 +73,6 @@ impl<'a> Access<'a> {
 
     fn deny(&mut self, topic: Option<String>) -> Refusal {
         self.denial = Some(Reply::Denied(topic));
-        Code::Denied.because("The caller lacks a right.")
+        Code::Denied.because("The caller lacks a permission.")
     }
 }

@@ -44,7 +44,7 @@ impl ClientGrant {
         let token = answer["access_token"].as_str().or_else(|| answer["id_token"].as_str());
         token.map(Secret::from).ok_or_else(|| {
             let error = answer["error"].as_str().unwrap_or("no access_token");
-            LoginError::new(format!("the identity provider answered with {}", shown(error)))
+            LoginError::new(format!("the identity provider responded with {}", shown(error)))
         })
     }
 }

@@ -61,7 +61,7 @@ fn parse(argument: &str, random: &[u8]) -> Result<ScramUser, &'static str> {
             ScramCredential::from_password(hash, &password.into(), &salt, iterations)
         }
         (None, Some(salted)) => {
-            let salt = salt.ok_or("saltedpassword needs the salt that it was made with")?;
+            let salt = salt.ok_or("saltedpassword needs the salt that it was created with")?;
             let salted = decode(salted).filter(|bytes| bytes.len() == hash.output_len());
             let salted = Secret::new(salted.ok_or("saltedpassword is not one hash in base64")?);
             ScramCredential::from_salted_password(hash, salted.expose(), &salt, iterations)

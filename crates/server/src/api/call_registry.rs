@@ -117,7 +117,7 @@ async fn answer(
         schemas(context).forget();
     }
     if answer.change.is_none() && answer.body.len() > context.max_answer_bytes() {
-        let why = "The broker has no memory for an answer of this size now; try again, or read it in parts with offset and limit.";
+        let why = "The broker has no memory for a response of this size now; try again, or read it in parts with offset and limit.";
         return Err(Code::TooLarge.because(why).into());
     }
     Ok(answer.body)
@@ -201,7 +201,7 @@ async fn read_by_id(context: &Context, call: Call, peeks: bool) -> Result<Arc<An
 }
 
 fn not_cached() -> Failure {
-    Code::NoMethod.because("This broker has not cached the answer; ask with GET.").into()
+    Code::NoMethod.because("This broker has not cached the response; use GET.").into()
 }
 
 /// Asks the leader, and gives it what it needs for its answer: verdicts on topics, or its topic.
@@ -225,7 +225,7 @@ async fn ask(context: &Context, mut call: Call, wait: Duration) -> Result<Answer
                 let grants = context.filter(Operation::Describe, ResourceKind::Topic, names).await;
                 if context.omissions().lacks_verdict {
                     return Err(Code::NoLeader
-                        .because("The broker's policy service does not answer; try again.")
+                        .because("The broker's policy service does not respond; try again.")
                         .into());
                 }
                 topics.retain(|topic| grants.allows(topic));

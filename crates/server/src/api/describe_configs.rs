@@ -91,7 +91,8 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
 }
 
 fn check_room(room: usize) -> Result<(), Refusal> {
-    let why = "The answer is too large for this broker's memory; ask for fewer resources at once.";
+    let why =
+        "The response is too large for this broker's memory; ask for fewer resources at once.";
     if room > 0 { Ok(()) } else { Err(Refusal::new(ErrorCode::InvalidRequest, why)) }
 }
 

@@ -32,9 +32,11 @@ pub const VERSIONS: (i16, i16) = (0, 0);
 pub async fn handle(context: &Context, request: ManageStoreRequest) -> ManageStoreResponse {
     let answer = context.node.broker().partitions.manage_store(request.clone()).await;
     let change = match StoreStep::of(request.step) {
-        Some(StoreStep::Begin) => Some("took the store over".to_owned()),
-        Some(StoreStep::Forget) => Some("gave the store up".to_owned()),
-        Some(StoreStep::Enter) => Some(format!("took the folder {:?} of the store", request.home)),
+        Some(StoreStep::Begin) => Some("took over the object store".to_owned()),
+        Some(StoreStep::Forget) => Some("released the object store".to_owned()),
+        Some(StoreStep::Enter) => {
+            Some(format!("took over the directory {:?} of the object store", request.home))
+        }
         Some(StoreStep::Attach) => Some(format!("attached the tier {:?}", request.folder)),
         _ => None,
     };

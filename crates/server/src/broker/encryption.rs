@@ -145,7 +145,7 @@ pub(super) async fn follow_keys(node: Arc<Node>, master: MasterKeys) {
         let before = node.lifecycle.key_problem.send_replace(problem.clone());
         match problem {
             Some(problem) if before.as_ref() != Some(&problem) => tracing::warn!("{problem}"),
-            None if before.is_some() => tracing::info!("the master keys are in order again"),
+            None if before.is_some() => tracing::info!("the master keys are valid again"),
             _ => {}
         }
     }
@@ -156,8 +156,8 @@ fn removed_key_in_use(image: &Image, master: &MasterKeys) -> Option<String> {
     let removed = Some(master.removed_ids()).filter(|removed| !removed.is_empty())?;
     let id = master_keys_in_use(image, &removed).into_iter().next()?;
     Some(format!(
-        "The master key '{id}' was removed, but a tier still needs it; put it back below the first \
-         line, or do not restart this node until the warning ends."
+        "The master key '{id}' was removed, but a tier still needs it; put it back below the \
+         first line, or do not restart this node until this warning stops."
     ))
 }
 

@@ -201,7 +201,7 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>,
 fn cannot_read(path: &Path, error: &StorageError) -> String {
     let advice = match error {
         StorageError::Corrupt { .. } => {
-            ". Put the file back from a copy; or, if other nodes have its replicas, empty the \
+            ". Restore the file from a backup; or, if other nodes have its replicas, empty the \
              directory and run: millrace format --ignore-formatted"
         }
         _ => "",

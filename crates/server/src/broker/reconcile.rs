@@ -332,7 +332,8 @@ pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) 
     let before = node.config();
     let config = before.at_image(image).unwrap_or_else(|error| {
         tracing::error!(%error,
-            "this node ignores its changed settings, except those of logs; correct them with kafka-configs.sh");
+            "this node ignores its dynamic settings, except the log settings; correct them with \
+             kafka-configs.sh");
         let newer = before.settings.at_image(image, Some(node.id));
         let mut config = Config::clone(&before);
         config.settings = before.settings.with_log_settings_of(&newer);

@@ -71,7 +71,9 @@ async fn compare(node: &Node, image: &Image, id: PartitionId, copy: &Stray) -> b
             log_grouped!(
                 warn,
                 copy.path.display(),
-                "the leader lacks committed records that a repair has set aside in this folder; unless an unclean election or an accepted loss explains that, check the leader's disk"
+                "the leader lacks committed records that a repair has set aside in this \
+                 directory; unless an unclean election or an accepted loss explains that, check \
+                 the leader's disk"
             );
             StrayReason::Cut
         }

@@ -192,8 +192,8 @@ fn mechanisms(
     }
     if mechanisms.is_empty() && !is_for_operators && is_privileged(config, name) {
         return refuse(format!(
-            "At the listener {name}, callers of the {service} would have the rights of nodes or of a \
-             super user without a login; set {setting} to a listener with SASL."
+            "At the listener {name}, callers of the {service} would have the permissions of nodes \
+             or of a super user without a login; set {setting} to a listener with SASL."
         ));
     }
     Ok(mechanisms)

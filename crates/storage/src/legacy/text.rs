@@ -135,7 +135,7 @@ pub(super) fn decode_identity(text: &str, index: Option<i32>) -> Result<TopicId,
     let id = id.ok_or("the topic id is missing")?;
     let tag = lines.next().filter(|tag| !tag.is_empty() && has_checksum(text));
     if tag.zip(index).is_some_and(|(tag, index)| tag != index_tag(index)) {
-        return Err("the folder is that of another partition of its topic".to_owned());
+        return Err("the directory belongs to another partition of its topic".to_owned());
     }
     id.trim().parse().map_err(|_| format!("'{id}' is no topic id"))
 }

@@ -128,7 +128,7 @@ impl Log {
         drop(state);
         let path = files.folder.path.display();
         log_limited!(info, path, directory = %path, %base,
-            "a segment has no valid index of aborted transactions; making it from the batches");
+            "a segment has no valid index of aborted transactions; rebuilding it from the batches");
         let rebuilt = TxnIndexBuilder::rebuild(&log, &segments).inspect_err(check_disk)?;
         rebuilt.or_else(|DamagedSegment(damaged)| {
             self.verify_segment_at(damaged)?;

@@ -189,7 +189,7 @@ impl Walk<'_> {
         self.log.call_indexer();
         if segment.files.check().is_ok() {
             log_limited!(info, self.log.id(), directory = %self.log.path().display(),
-                base = %segment.base(), "a segment's key index cannot be used; making it anew");
+                base = %segment.base(), "a segment's key index cannot be used; rebuilding it. No record is affected");
         }
     }
 

@@ -21,7 +21,8 @@ impl Log {
         drop(state);
         tracing::error!(
             partition = %self.id, topic = %self.topic,
-            "the batches of this log are not those of the leader, so the log is damaged; check whether its files were replaced"
+            "the batches of this log differ from the leader's, so the log is damaged; check \
+             whether its files were replaced"
         );
         let log = self.arc();
         self.context.host.tasks.spawn(async move { log.context.options.events.damaged(log.id) });
@@ -37,8 +38,9 @@ impl Log {
         if start < state.log_end && state.facts.unproven_from.is_none() {
             return tracing::error!(
                 partition = %self.id, topic = %self.topic, epoch = %newest, %current,
-                "this log is newer than the cluster's metadata, so it takes no writes; \
-                 if the metadata is from a copy, stop all nodes, and run `millrace quorum recover`"
+                "this log is newer than the cluster's metadata, so it rejects writes; if the \
+                 metadata was restored from a backup, stop all nodes, and run `millrace quorum \
+                 recover`"
             );
         }
         state.epochs.truncate_from_end(start);

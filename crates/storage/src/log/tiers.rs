@@ -220,11 +220,11 @@ impl Log {
         state.unknown_producers_end = state.unknown_producers_end.max(first.base);
         drop(state);
         if is_new {
-            tracing::error!(partition = %self.id, topic = %self.topic, "the snapshots of this log's producers are gone, so it is copied anew from another replica; check what removes its files");
+            tracing::error!(partition = %self.id, topic = %self.topic, "the producer snapshots of this log are missing, so the log is fetched again from another replica; find out what deletes its files");
             self.note_change();
             self.context.options.events.damaged(self.id);
         }
-        Err(StorageError::corrupt(&self.path(), "the snapshots of its producers are gone"))
+        Err(StorageError::corrupt(&self.path(), "its producer snapshots are missing"))
     }
 
     /// Begins a new segment at the log end. The active one must not be empty.

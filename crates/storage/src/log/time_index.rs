@@ -71,8 +71,8 @@ impl Log {
         } else if !check.is_right() {
             log_limited!(
                 warn, self.id, path = %view.files.path(FileKind::TimeIndex).display(),
-                "a time index contradicts its segment, so searches by time read the whole segment; \
-                 if you remove the file, the next start makes it anew"
+                "a time index does not match its segment, so searches by time read the whole \
+                 segment; if you remove the file, the next start rebuilds it"
             );
         }
         Ok(check.is_right().then_some(entries))

@@ -178,7 +178,7 @@ fn newest_snapshot(
                 tracing::warn!(path = %path.display(), why, "a producer snapshot is damaged; using its copy");
                 return Ok(Some((offset, producers)));
             }
-            tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
+            tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; rebuilding the producer state from the batches");
         }
         folder.remove(&name)?;
     }

@@ -35,7 +35,7 @@ impl LogLoader<'_> {
             self.complete_swap(segment)?;
         }
         for (base, bytes) in &survey.surplus {
-            log_grouped!(warn, self.folder.path.display(), "truncating bytes that do not continue the log, such as a write that a crash has torn", %base, bytes);
+            log_grouped!(warn, self.folder.path.display(), "truncating bytes that do not continue the log, such as a partial write left by a crash", %base, bytes);
             let file = self.folder.open(&names::file(*base, FileKind::Log), OpenMode::ReadWrite)?;
             file.set_len(file.len()? - bytes)?;
             file.sync()?;
@@ -152,7 +152,7 @@ impl LogLoader<'_> {
                 log_grouped!(warn, stray.path.display(), "set aside files that do not continue this log", %from, reason);
             }
             Err(StorageError::NoSpace) => {
-                log_grouped!(error, self.folder.path.display(), "removing files that do not continue this log; the disk has no room to set them aside", %from, reason);
+                log_grouped!(error, self.folder.path.display(), "removing files that do not continue this log; the disk has no space to set them aside", %from, reason);
             }
             Err(error) => return Err(error),
         }

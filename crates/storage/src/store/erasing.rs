@@ -204,7 +204,8 @@ fn doubt_if_unerased(log: &Log) -> Option<PartitionId> {
     millrace_host::log_grouped!(
         warn,
         log.path().display(),
-        "a log is from before an erasure; it is copied anew from another replica. If there is none, erase the keys again"
+        "a log was written before an erasure, so it is fetched again from another replica. If \
+         there is none, erase the keys again"
     );
     Some(log.id())
 }

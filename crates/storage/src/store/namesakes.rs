@@ -52,7 +52,8 @@ impl StoreInner {
         log_grouped!(
             warn,
             path.display(),
-            "a folder has appeared in the place of a new replica; opening it as after a crash"
+            "a directory already exists at the path of a new replica; recovering it as after a \
+             crash"
         );
         directory.kept.lock().insert(name.clone(), Closed::Damaged);
         self.open_found_folder(open, name.clone(), None)

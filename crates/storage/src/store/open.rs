@@ -331,8 +331,9 @@ fn replay_journals(locked: &[LockedDirectory]) {
         match journal::replay(root, &roots, cache) {
             Ok(()) => {}
             Err(StorageError::NoSpace) => directory.fail(
-                "the disk is too full to take the records of the journal. Nothing is lost: free as much space as the \
-                 files millrace.journal.* take, but do not remove those files, and start the broker again",
+                "the disk is too full to restore the records from the journal. Nothing is lost: \
+                 free as much space as the files millrace.journal.* use, but do not remove those \
+                 files, and start the broker again",
             ),
             Err(error) => directory.fail(format!("replaying the journal: {error}")),
         }

@@ -126,7 +126,7 @@ fn set_aside(
     directory.check_online()?;
     let aside = directory.retired_path(key, STRAY_DIRECTORY);
     if let Some(aside) = directory.rename(&path, aside).if_exists()? {
-        tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the room");
+        tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the space");
         let since = directory.context.host.clock.wall();
         let offsets = Offset::ZERO..Offset::ZERO;
         let label = StrayLabel::new(reason, since, offsets);

@@ -236,7 +236,7 @@ pub(super) fn open(
     };
     let Some(id) = found.or(*expected) else { return open_nameless(params, folder) };
     if id.index != key.1 {
-        let why = format!("it is the folder of partition {} of its topic", id.index);
+        let why = format!("it is the directory of partition {} of its topic", id.index);
         return Err(StorageError::corrupt(&folder.path, why).into());
     }
     let mut table = params.directory.table.lock();

@@ -161,7 +161,7 @@ fn visit(directory: &Directory, after: PathBuf) -> PathBuf {
                 log_grouped!(
                     info,
                     path.display(),
-                    "removed a folder that was set aside seven days ago"
+                    "removed a directory that was set aside seven days ago"
                 );
             });
             report(directory, removed);
@@ -175,6 +175,6 @@ fn visit(directory: &Directory, after: PathBuf) -> PathBuf {
 fn report(directory: &Directory, removed: Result<(), StorageError>) {
     if let Err(error) = removed {
         let directory = directory.path.display();
-        log_limited!(warn, directory, %directory, %error, "cannot remove a folder that was set aside; remove it by hand");
+        log_limited!(warn, directory, %directory, %error, "cannot remove a directory that was set aside; remove it by hand");
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn read(
         }
         // Its log starts would delete records.
         Ok(_) => {
-            tracing::warn!(file = %file.path.display(), "removing a replica table that this broker may not have written, and opening all partitions, which takes longer");
+            tracing::warn!(file = %file.path.display(), "removing a replica table (a cache of partition states) that this broker may not have written, and opening all partitions, which takes longer");
         }
         Err(why) => {
             tracing::error!(file = %file.path.display(), why, "removing a damaged replica table and opening all partitions, which takes longer; check the disk");

@@ -80,7 +80,8 @@ impl Store {
         }
         tracing::info!(
             home,
-            "the store has many old claims and no recent mark; listing all claims"
+            "the object store has many old ownership claims and no recent marker; listing all \
+             claims"
         );
         Ok(self.list_all(home).await?.0)
     }

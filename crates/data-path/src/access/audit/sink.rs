@@ -51,7 +51,8 @@ fn write(file: Option<&AuditFile>, lines: &[String]) {
     if let Some(file) = file {
         let Err(error) = file.append(lines) else { return };
         log_limited!(error, FILE, path = %file.path.display(), %error,
-            "cannot write the audit file, so its lines go to this log; check its disk and rights");
+            "cannot write the audit file, so its lines go to this log; check its disk and \
+             permissions");
     }
     for line in lines {
         tracing::info!(target: "audit", "{line}");

@@ -43,7 +43,7 @@ impl ResponsePieces {
     /// # Errors
     /// If the pieces do not have the announced length. The frame cannot be completed then.
     pub(super) async fn load(&mut self) -> io::Result<()> {
-        let wrong = || io::Error::other("an answer has another length than was announced");
+        let wrong = || io::Error::other("a response has a different length than was announced");
         while self.held.is_empty() && self.later_bytes > 0 {
             let piece = self.later.get_mut().next().await.ok_or_else(wrong)?;
             let piece = piece.map_err(io::Error::other)?;

@@ -104,7 +104,7 @@ impl Stores {
             *self.opened.lock() = next;
             tracing::info!(
                 listener = self.listener(),
-                "new connections get the changed TLS stores"
+                "new connections use the changed key store and trust store"
             );
             self.log_warnings();
         }

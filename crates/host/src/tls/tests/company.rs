@@ -3,8 +3,8 @@
 use super::*;
 
 const OUTSIDE: &str = "outside the name constraints of";
-const NO_AUTHORITY: &str = "-authority has signed another, but is no authority";
-const UNTRUSTED: &str = "is not signed by an authority";
+const NO_AUTHORITY: &str = "-authority has signed another certificate, but is not a CA";
+const UNTRUSTED: &str = "is not signed by a CA";
 const UNKNOWN: &str = "has the extension 1.3.6.1.4.1.32473.2";
 const SHA1: &str = "SHA-1, which can be forged: have it signed with SHA-256, or set millrace.ssl.";
 

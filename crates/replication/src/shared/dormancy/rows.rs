@@ -108,7 +108,8 @@ async fn send_all(
         }
         if !request.rows.is_empty() {
             let answer = timeout(ANSWER_TIMEOUT, ask(shared, leader, request)).await;
-            let granted = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+            let granted =
+                answer.map_err(|_| Status::deadline_exceeded("no response in time"))??;
             added = granted.saturating_add(added);
         }
     }
@@ -148,7 +149,7 @@ async fn ask(
     let request = wire::once(&request);
     let mut answers = channel.open(SERVICE_NAME, METHOD, request, MAX_PEER_MESSAGE_BYTES).await?;
     let answer = answers.next::<proto::CompareReply>().await?;
-    Ok(answer.ok_or_else(|| Status::internal("the call ended without an answer"))?.added)
+    Ok(answer.ok_or_else(|| Status::internal("the call ended without a response"))?.added)
 }
 
 /// Compares the rows of `follower`, and answers when the controller has.

@@ -125,7 +125,8 @@ impl Work {
         let due = node.host.clock.now() + backoff.advance();
         self.retries.insert(id, (due, backoff));
         log_limited!(warn, id, erasure = %order, %topic, partition = id.index, why,
-            "cannot erase keys from a replica yet; if this goes on, check its disk or move it to another broker");
+            "cannot erase keys from a replica yet; if this continues, check its disk or move it \
+             to another broker");
         false
     }
 
@@ -162,7 +163,8 @@ impl Work {
         broker.replicas.wait_for_deletions().await;
         let Err(error) = broker.store.remove_copies(topics, keeps).await else { return true };
         log_limited!(warn, self.node.id, %error,
-            "cannot remove the deleted or stray folders of an erased topic yet; if this goes on, check the log directories");
+            "cannot remove the deleted or stray directories of an erased topic yet; if this \
+             continues, check the log directories");
         false
     }
 

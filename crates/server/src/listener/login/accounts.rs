@@ -55,7 +55,8 @@ impl Verifiers {
             Some(TokenValidator::Signed(_)) => Some(KeySource::new(settings, name, host)?.into()),
             Some(TokenValidator::Unsecured(_)) => {
                 tracing::warn!(
-                    "the listener {name} takes unsigned tokens, so a client can choose its principal; use this for tests only"
+                    "the listener {name} accepts unsigned tokens, so a client can choose its \
+                     principal; use this for tests only"
                 );
                 None
             }

@@ -169,7 +169,7 @@ fn frame(key: ApiKey, request: &impl Message) -> Bytes {
 async fn receive<R: for<'a> Decode<'a>>(stream: &mut BoxStream, key: ApiKey) -> io::Result<R> {
     let length = stream.read_u32().await? as usize;
     if length > SMALL_LOGIN_FRAME_BYTES {
-        return Err(io::Error::other("it answers in another security protocol"));
+        return Err(io::Error::other("it responds with another security protocol"));
     }
     let frame = read_exactly(stream, length).await?;
     let mut reader = Reader::of_frame(&frame);

@@ -32,7 +32,8 @@ impl NodeSecret {
             }
             None => Ok(None),
             Some(text) if text.chars().count() < MIN_CHARACTERS => refuse(format!(
-                "{SECRET} needs at least {MIN_CHARACTERS} characters; make one with: openssl rand -hex 32"
+                "{SECRET} needs at least {MIN_CHARACTERS} characters; create one with: openssl \
+                 rand -hex 32"
             )),
             Some(text) => Ok(Some(NodeSecret {
                 secret: text.into(),

@@ -37,7 +37,7 @@ pub(super) fn validator(
             [KEY_SET_URL.untyped(), AUDIENCE.untyped(), ISSUER.untyped()].into_iter().filter(is_set)
         {
             tracing::warn!(
-                "The setting {} has no effect on the listener {listener}, which takes unsigned \
+                "The setting {} has no effect on the listener {listener}, which accepts unsigned \
                  tokens: remove it or {}.",
                 own.spelling(key),
                 own.spelling(SERVER_HANDLER)

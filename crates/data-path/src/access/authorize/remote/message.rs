@@ -45,7 +45,7 @@ pub(super) fn input(requester: &Requester, request: &AccessRequest<Arc<str>>) ->
 /// Reads whether the service allows the action. A rule that is undefined for the input has no
 /// `result`, which means no.
 pub(super) fn verdict(answer: &[u8]) -> Result<bool, String> {
-    let answer: Value = serde_json::from_slice(answer).map_err(|_| "the answer is not JSON")?;
+    let answer: Value = serde_json::from_slice(answer).map_err(|_| "the response is not JSON")?;
     let verdict = answer.get("result").map_or(Some(false), Value::as_bool);
     verdict.ok_or_else(|| "the result is no boolean; the URL must end in a rule's name".to_owned())
 }
