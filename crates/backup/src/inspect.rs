@@ -94,5 +94,5 @@ pub async fn verify(archive: &Archive, wanted: Option<u32>, output: Output) -> R
         return Ok(());
     }
     output.line(faults.join("\n"));
-    Err(Failure::new("the backup is not intact; `millrace backup --full` writes all files anew"))
+    Err(Failure::new("the backup is not intact; `millrace backup --full` writes all files again"))
 }

@@ -228,5 +228,5 @@ async fn obey_quota(throttle_time_ms: i32) {
 }
 
 fn no_partition() -> ClientError {
-    ClientError::Codec("the broker's answer lacks the partition".to_owned())
+    ClientError::Codec("the broker's response lacks the partition".to_owned())
 }

@@ -40,10 +40,10 @@ pub struct RestoreArgs {
     place: StoreArguments,
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The snapshot to restore [default: the newest, unless an older one has more]
+    /// The snapshot to restore [default: the newest, unless an older one has more data]
     #[arg(long, value_name = "NUMBER")]
     snapshot: Option<u32>,
-    /// Take the newest snapshot, even if an older one has more
+    /// Restore the newest snapshot, even if an older one has more data
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -60,7 +60,7 @@ pub struct RestoreArgs {
     /// The replicas of each partition [default: as in the backup]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting for all restored topics, over that of the backup; may be repeated
+    /// A setting for all restored topics, overriding the value in the backup; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     config: Vec<String>,
     /// Only check that the restore can begin

@@ -56,16 +56,18 @@ pub struct BackupArgs {
     bootstrap: Bootstrap,
     #[command(flatten)]
     selection: Selection,
-    /// Save all records anew, not only those since the last snapshot
+    /// Save all records again, not only those written since the last snapshot
     #[arg(long)]
     full: bool,
-    /// Afterwards delete all but this many snapshots, and as many before each loss
+    /// After the backup, keep only this many snapshots, plus this many from before each loss of
+    /// data
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
     /// For how long the snapshots from before the deletion of a topic are kept
     #[arg(long, value_name = "DAYS", default_value_t = KEEP_LOST_DAYS)]
     keep_lost_days: u32,
-    /// What older snapshots have and this one lacks was removed on purpose; do not keep them for it
+    /// Confirm that data missing from this snapshot was deleted on purpose, so that older snapshots
+    /// are not kept for that data
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]

@@ -13,10 +13,10 @@ pub struct Selection {
     /// Only the topics whose whole name matches; may be repeated
     #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
     topic: Vec<Pattern>,
-    /// Not the topics whose whole name matches; may be repeated
+    /// Exclude the topics whose whole name matches; may be repeated
     #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
     exclude: Vec<Pattern>,
-    /// Leave these out
+    /// What to exclude
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART,...")]
     skip: Vec<StateKind>,
 }
@@ -25,7 +25,7 @@ pub struct Selection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StateKind {
-    /// The positions of groups
+    /// The committed offsets of groups
     Groups,
     /// The settings of the cluster, of groups and of client metrics
     Settings,

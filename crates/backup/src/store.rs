@@ -16,13 +16,13 @@ use crate::retry::cannot;
 /// The arguments that name a store.
 #[derive(Args, Debug, Default)]
 pub struct StoreArguments {
-    /// A folder, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`
+    /// A directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`
     #[arg(id = "place", value_name = "PLACE")]
     pub url: String,
-    /// Where a bucket's keys come from
+    /// Where the credentials for the bucket come from
     #[arg(long, value_name = "SOURCE", default_value = "keys")]
     credentials: Source,
-    /// An option of the bucket, over those of the environment; may be repeated
+    /// An object store option, which overrides the environment; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     store_option: Vec<String>,
 }

@@ -57,7 +57,7 @@ struct ReportArgs {
     /// How to print the result
     #[arg(short, long, value_enum, default_value = "text")]
     output: Output,
-    /// No live line, which otherwise is there when standard error is a terminal
+    /// Do not show the progress line, which is shown by default when standard error is a terminal
     #[arg(long)]
     quiet: bool,
 }

@@ -35,14 +35,14 @@ pub struct ConfigArgs {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Tell a setting's value, source and meaning, and what a change would do
+    /// Show a setting's value, source and meaning, and what a change would do
     ///
     /// Without an option that names a cluster, broker, topic or group, the command reads the file
     /// and the environment as `millrace start` does.
     Explain(ExplainArgs),
     /// Report every problem of a node's properties file, with its line
     ///
-    /// The command makes the checks of `millrace start`, with the same environment. It binds no
+    /// The command runs the same checks as `millrace start`, with the same environment. It binds no
     /// port and opens no log directory.
     Check(check::CheckArgs),
 }

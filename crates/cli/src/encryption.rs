@@ -78,8 +78,8 @@ pub fn convert(file: &Path, form: Form, output: Output) -> Result<(), Failure> {
     let has_store: bool = config.settings.get(broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     if form == Form::Plain && has_store {
         output.line(
-            "Objects in the store stay encrypted. Without the master keys this broker can neither \
-             read nor extend their tiers.",
+            "Objects in the object store stay encrypted. Without the master keys this broker \
+             can neither read nor extend their tiers.",
         );
     }
     output.json(&json!({"encrypted": form == Form::Encrypted, "rewrittenFiles": count}));

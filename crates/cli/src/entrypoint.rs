@@ -26,6 +26,6 @@ pub fn enter(arguments: &[OsString], grammar: &clap::Command) -> Result<(), Fail
         _ => (millrace, rest),
     };
     let error = Command::new(program).args(program_arguments).exec();
-    let why = format!("cannot run {}: {error}; --help lists the verbs", program.display());
+    let why = format!("cannot run {}: {error}; --help lists the commands", program.display());
     Err(Failure::new(why).with_exit_code(NOT_FOUND))
 }

@@ -27,28 +27,29 @@ pub struct Options {
     /// The properties of the node
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// The cluster it belongs to, the same for all its nodes; `random-uuid` prints a new one
+    /// The cluster id, which is the same for all nodes; `random-uuid` prints a new one
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: String,
     /// Leave directories alone that are formatted already
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// This controller is the whole quorum at first
+    /// Start the quorum with this controller as its only voter
     #[arg(short, long, group = "quorum")]
     standalone: bool,
-    /// The first controllers, as ID@HOST:PORT:DIRECTORY between commas
+    /// The initial controllers, as a comma-separated list of ID@HOST:PORT:DIRECTORY
     #[arg(short = 'I', long, value_name = "LIST", group = "quorum")]
     initial_controllers: Option<String>,
     /// This controller joins a quorum that exists
     #[arg(short = 'N', long, group = "quorum")]
     no_initial_controllers: bool,
-    /// The level of a feature, as NAME=LEVEL; once for each
+    /// The level of a feature, as NAME=LEVEL; may be repeated
     #[arg(short, long, value_name = "NAME=LEVEL", action = ArgAction::Append)]
     feature: Vec<String>,
     /// The release whose features the cluster begins with
     #[arg(short, long, value_name = "VERSION")]
     release_version: Option<String>,
-    /// A user for the first start, as 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'; once for each
+    /// A user for the first start, as 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'; may be
+    /// repeated
     #[arg(short = 'S', long, value_name = "CREDENTIAL", action = ArgAction::Append)]
     add_scram: Vec<Secret>,
 }

@@ -33,17 +33,17 @@ pub struct HealthArgs {
     /// or else 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT", env = "MILLRACE_HTTP")]
     http: Option<String>,
-    /// Ask only whether the process lives
+    /// Check only that the process is alive
     #[arg(long, group = "question", conflicts_with_all = AS_CLIENT)]
     live: bool,
-    /// Ask whether all its replicas are in sync now
+    /// Check that all replicas of the broker are in sync
     #[arg(long, group = "question", conflicts_with_all = AS_CLIENT)]
     in_sync: bool,
     /// Ask whether it may stop now, and leave each partition its minimum and the controllers their
     /// majority
     #[arg(long, group = "question", conflicts_with_all = AS_CLIENT)]
     may_stop: bool,
-    /// Ask again until the answer is yes, for so long at most
+    /// Retry until the check succeeds, for at most this long
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
     #[command(flatten)]

@@ -13,10 +13,10 @@ use crate::stock::StockTool;
 /// Create symbolic links with the names of Kafka's tools, with and without .sh.
 #[derive(Args, Debug)]
 pub struct LinksArgs {
-    /// Where to create them, such as ~/.cargo/bin
+    /// The directory in which to create the links, such as ~/.cargo/bin
     #[arg(required_unless_present = "list")]
     directory: Option<PathBuf>,
-    /// What they point to [default: this binary]
+    /// The target of the links [default: this binary]
     #[arg(long, value_name = "PATH")]
     target: Option<PathBuf>,
     /// Replace files that have these names

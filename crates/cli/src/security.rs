@@ -36,7 +36,8 @@ pub struct SecurityArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Say which principal a client becomes, which rule decides an operation, and what to add
+    /// Show which principal a client authenticates as, which rule allows or denies an operation,
+    /// and which ACL to add
     #[command(after_help = EXAMPLES)]
     Check(CheckArgs),
 }
@@ -45,7 +46,8 @@ enum Verb {
 struct CheckArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// A broker's server.properties, for what brokers do not tell: super users, trust stores, keys
+    /// A broker's server.properties, for settings that brokers do not report: super users, trust
+    /// stores, keys
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The listener that the client uses [default: the one it reaches, or the first that fits]

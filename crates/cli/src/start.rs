@@ -31,7 +31,7 @@ pub struct StartArgs {
     /// without these, a cluster of one
     #[arg(value_name = "FILE")]
     properties: Option<PathBuf>,
-    /// A property over those of the file
+    /// Override a property of the file
     #[arg(long = "override", value_name = "NAME=VALUE", action = ArgAction::Append)]
     overrides: Vec<String>,
     /// Do not start if `millrace dev`, which starts this node, has ended meanwhile

@@ -36,13 +36,13 @@ enum Action {
         #[arg(short, long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Make all files of a stopped node plain again
+    /// Decrypt all files of a stopped node
     Decrypt {
         /// The properties of the node, which name its master keys
         #[arg(short, long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Prepare the directories of a node for a return to release 0.4.0
+    /// Prepare the directories of a node for a downgrade to release 0.4.0
     Export {
         /// The properties of the node
         #[arg(short, long, value_name = "FILE")]
@@ -56,7 +56,7 @@ enum Action {
     },
     /// Print what a level of a feature requires
     FeatureDependencies {
-        /// Once for each feature
+        /// A feature and its level; may be repeated
         #[arg(short, long, value_name = "NAME=LEVEL", required = true)]
         feature: Vec<String>,
     },

@@ -337,6 +337,6 @@ fn broker_ids(brokers: &[BrokerId]) -> Vec<i32> {
 }
 
 fn topic_missing_in_response() -> ClientError {
-    let message = Some("the answer names no topic".to_owned());
+    let message = Some("the response names no topic".to_owned());
     ClientError::Broker { code: ErrorCode::UnknownTopicOrPartition, message }
 }

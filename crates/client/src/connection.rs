@@ -305,7 +305,7 @@ impl PendingFrame {
     fn receive(self, limit: Duration) -> BoxFuture<'static, Result<Bytes, ClientError>> {
         let api = self.api.name();
         let address = self.connection.address();
-        let mut doing = format!("waiting for the answer to {api} from {address}");
+        let mut doing = format!("waiting for the response to {api} from {address}");
         if self.api.is_forwardable() || self.api == ApiKey::InitProducerId {
             doing += ", which the active controller gives: does a majority of the controllers run?";
         } else if self.may_create_topics {

@@ -432,7 +432,7 @@ pub(crate) fn by_topic<'a, T>(
 }
 
 pub(crate) fn group_missing_in_response() -> ClientError {
-    ClientError::Codec("the answer names no group".to_owned())
+    ClientError::Codec("the response names no group".to_owned())
 }
 
 fn consumer_group_description(

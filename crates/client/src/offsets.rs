@@ -231,7 +231,7 @@ async fn delete_records_once(
 ) -> Result<Offset, ClientError> {
     let (_, connection) = cluster.partition_leader(topic, partition).await?;
     let deleted = delete_through(cluster, &connection, topic, &[(partition, offset)]).await?.pop();
-    deleted.ok_or_else(|| ClientError::Codec("the answer is empty".to_owned()))?.1
+    deleted.ok_or_else(|| ClientError::Codec("the response is empty".to_owned()))?.1
 }
 
 async fn delete_through(

@@ -401,5 +401,5 @@ fn parsed(answer: &[u8]) -> Value {
 
 fn number(answer: &Value, name: &str) -> Result<u32, DecodeError> {
     let number = answer[name].as_u64().and_then(|number| number.try_into().ok());
-    number.ok_or_else(|| DecodeError::Schema(format!("the registry's answer has no {name}")))
+    number.ok_or_else(|| DecodeError::Schema(format!("the registry's response has no {name}")))
 }

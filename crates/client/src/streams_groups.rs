@@ -38,7 +38,7 @@ impl ClusterClient {
             plain.map_or(0, |group| group.error_code)
         });
         let (coordinator, answer) = asked.await?;
-        let missing = || ClientError::Codec("the answer names no group".to_owned());
+        let missing = || ClientError::Codec("the response names no group".to_owned());
         let described = answer.groups.into_iter().next().ok_or_else(missing)?;
         ClientError::check(described.error_code, described.error_message.clone())?;
         Ok(StreamsGroup { coordinator, described })

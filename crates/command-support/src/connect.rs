@@ -29,7 +29,7 @@ static WAITS_FOR_BROKERS: AtomicBool = AtomicBool::new(false);
 /// Where the cluster is.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Bootstrap {
-    /// The brokers to ask first, as HOST:PORT,HOST:PORT [default: localhost:9092]
+    /// The bootstrap brokers, as HOST:PORT,HOST:PORT [default: localhost:9092]
     #[arg(long, value_name = "HOST:PORT,...")]
     pub bootstrap_server: Option<String>,
     /// A properties file for the client: bootstrap.servers, security.protocol, ssl.*, sasl.*, ...
@@ -101,7 +101,7 @@ pub struct AnyBootstrap {
     /// The brokers, and the properties of the client.
     #[command(flatten)]
     pub brokers: Bootstrap,
-    /// The controllers to ask in place of brokers
+    /// Connect to these controllers instead of brokers
     #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "bootstrap_server")]
     pub bootstrap_controller: Option<String>,
 }

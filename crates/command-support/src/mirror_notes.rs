@@ -191,7 +191,8 @@ impl Notes {
                         .map_err(|error| ClientError::Codec(format!("{topic}: {error}")))?;
                     if self.bytes > MAX_BYTES {
                         let why = format!(
-                            "{topic} has more than {MAX_BYTES} bytes of notes; share the topics among several mirrors"
+                            "{topic} has more than {MAX_BYTES} bytes of mirror state; split \
+                             the topics among several mirrors"
                         );
                         return Err(ClientError::Codec(why));
                     }

@@ -11,7 +11,7 @@ use crate::failure::{self, Failure};
 /// What a command prints on standard output.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Output {
-    /// Print text, or JSON with one document a line
+    /// Print text, or JSON with one document per line
     #[arg(short, long, value_enum, default_value = "text", value_name = "FORMAT", global = true)]
     output: Format,
 }

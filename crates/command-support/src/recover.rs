@@ -13,7 +13,7 @@ pub struct RecoverArgs {
     /// Show what the controller knows and what may be lost, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, conflicts_with = "dry_run")]
     pub yes: bool,
 }

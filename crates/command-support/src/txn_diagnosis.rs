@@ -60,8 +60,8 @@ impl Diagnosis {
             // ListTransactions leaves out the ids that the caller may not describe.
             None => Diagnosis::new(
                 "a marker, and no coordinator shows this producer",
-                "ask again as a user that may Describe all transactional ids; with the same \
-                 answer, the transaction hangs, so abort it:",
+                "run the command again as a user that may Describe all transactional ids; \
+                 with the same answer, the transaction hangs, so abort it:",
             ),
         };
         let (topic, index) = partition;

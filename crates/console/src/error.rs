@@ -142,6 +142,6 @@ impl From<&ClientError> for Error {
 
 fn denied(resource: &str) -> Error {
     Kind::Denied.because(format!(
-        "You lack a right on this {resource}; `millrace security check` names the rule."
+        "You lack a permission on this {resource}; `millrace security check` names the rule."
     ))
 }

@@ -158,7 +158,7 @@ impl Process {
             tracing::info!(
                 processes,
                 is_manager = self.is_manager(),
-                "the processes of the mirror share its partitions anew"
+                "the partitions of the mirror are redistributed among its processes"
             );
             self.changed.notify_one();
             self.appointed.notify_one();
@@ -197,8 +197,9 @@ impl Process {
             log_limited!(
                 warn,
                 "",
-                "another process of this mirror chooses other topics, and only the \
-                 oldest one's get positions; give all the same file"
+                "another process of this mirror selects different topics, and committed \
+                 offsets are copied only for the topics of the oldest process; give all \
+                 processes the same file"
             );
         }
         let mut jobs = self.jobs.lock();

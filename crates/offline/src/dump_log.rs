@@ -29,7 +29,7 @@ use crate::keys::NodeKeys;
 /// Print and check the files of a partition, of its tier, or of the metadata log.
 #[derive(Args, Debug)]
 pub struct DumpLogArgs {
-    /// The files, between commas
+    /// A comma-separated list of files
     #[arg(long, required = true, value_delimiter = ',', value_name = "LIST")]
     files: Vec<String>,
     /// Print each record, not only each batch

@@ -42,8 +42,8 @@ pub async fn fit_to_logs(
     needed.retain(|(topic, _), _| !absent.contains(topic));
     if needed.is_empty() {
         return Err(Failure::new(
-            "the snapshot has no position in the chosen topics of this cluster; restore the topics \
-             first, or choose other ones",
+            "the snapshot has no committed offset for the chosen topics of this cluster; \
+             restore the topics first, or choose other ones",
         ));
     }
     let checks = needed.into_iter().map(async |((topic, index), offset)| {
@@ -51,8 +51,8 @@ pub async fn fit_to_logs(
         match end.map_err(cannot(format!("find the end of {topic}-{index}")))?.get() {
             end if end >= offset => Ok(()),
             end => Err(Failure::new(format!(
-                "{topic}-{index} ends at offset {end}, before the saved position {offset}; restore \
-                 the topic first, or leave it out with --exclude"
+                "{topic}-{index} ends at offset {end}, before the saved committed offset \
+                 {offset}; restore the topic first, or leave it out with --exclude"
             ))),
         }
     });

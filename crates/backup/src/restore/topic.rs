@@ -354,7 +354,8 @@ impl Target<'_> {
         let has_tier = self.saved.value("remote.storage.enable").eq_ignore_ascii_case("true");
         let advice = match error.code() {
             Some(ErrorCode::InvalidConfig | ErrorCode::UnsupportedVersion) if has_tier => {
-                " (on a cluster without a store, add --config remote.storage.enable=false)"
+                " (on a cluster without an object store, add --config \
+                 remote.storage.enable=false)"
             }
             Some(ErrorCode::InvalidReplicationFactor) => " (see --replication-factor)",
             Some(ErrorCode::InvalidConfig) => " (see --config)",

@@ -232,12 +232,13 @@ impl Copier<'_> {
                 continue;
             }
             let Some(batches) = self.fetch().await? else { return Ok(false) };
-            self.take(&batches).map_err(cannot(format!("read behind offset {from}")))?;
+            self.take(&batches).map_err(cannot(format!("read after offset {from}")))?;
             if self.saved.end > from {
                 stall = Stall::default();
             } else if !stall.pause(self.leader.cluster).await {
                 return Err(Failure::new(format!(
-                    "its leader sends no batch at offset {from}; if the topic has a tier, check that store"
+                    "its leader sends no batch at offset {from}; if the topic has a tier, \
+                     check the object store"
                 )));
             }
             if self.buffer.len() >= FILE_BYTES {

@@ -13,8 +13,8 @@ use crate::selection::Pattern;
 /// The options that name the topics with a stage of their own.
 #[derive(Args, Debug)]
 pub struct Stages {
-    /// Topics with positions of connectors, which are saved first; may be repeated [default:
-    /// compacted topics with "offset" in their name, and *.checkpoints.internal]
+    /// Topics with connector offsets, which are saved first; may be repeated [default: compacted
+    /// topics with "offset" in their name, and *.checkpoints.internal]
     #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
     positions_topic: Vec<Pattern>,
     /// Topics with schemas, which are saved last; may be repeated [default: _schemas]

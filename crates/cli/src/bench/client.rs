@@ -29,22 +29,22 @@ pub struct ProducerArgs {
     /// How long a batch waits for more records, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 0)]
     linger_ms: u64,
-    /// Bytes of a batch
+    /// The batch size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 16_384)]
     batch_size: usize,
     /// How batches are compressed
     #[arg(long, value_enum, default_value = "none")]
     compression: Codec,
-    /// Requests on the way to one broker at once
+    /// The maximum number of in-flight requests per broker
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     max_in_flight: u16,
     /// Do not use the idempotent producer, which acks=all otherwise does
     #[arg(long)]
     no_idempotence: bool,
-    /// Bytes that unacknowledged records of one producer may take
+    /// The buffer size of each producer for unacknowledged records, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 32 << 20)]
     buffer_memory: usize,
-    /// How long a broker may take, in milliseconds
+    /// The request timeout, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     request_timeout_ms: u64,
     /// After how long a record that is not acknowledged has failed, in milliseconds

@@ -30,19 +30,19 @@ pub struct ConsumeArgs {
     /// The topic
     #[arg(long, value_name = "TOPIC", default_value = "millrace-bench")]
     topic: String,
-    /// Stop after so many records
+    /// Stop after this many records
     #[arg(long, visible_alias = "messages", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
-    /// Read from the beginning again until so many seconds are over
+    /// Read the topic repeatedly from the beginning for this many seconds
     #[arg(long, value_name = "SECONDS")]
     duration: Option<f64>,
-    /// How long before anything counts, in seconds; needs --duration
+    /// The warm-up time, which is not measured, in seconds; needs --duration
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0, requires = "duration")]
     warm_up: f64,
     /// How many consumers, which share the partitions
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     consumers: u16,
-    /// Bytes of one answer
+    /// The maximum size of a fetch response, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 50 << 20, value_parser = clap::value_parser!(i32).range(1..))]
     fetch_size: i32,
     /// Bytes of one partition in an answer

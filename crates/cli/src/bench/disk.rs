@@ -40,7 +40,7 @@ pub struct DiskArgs {
     /// Files written at once, each by a thread of its own
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     files: u16,
-    /// What a chunk has to be before the next one is written
+    /// Whether each chunk is synced to disk before the next one is written
     #[arg(long, value_enum, default_value = "fsync")]
     durability: Durability,
     #[command(flatten)]

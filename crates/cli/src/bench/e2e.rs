@@ -44,7 +44,7 @@ pub struct E2eArgs {
     topic: TopicArgs,
     #[command(flatten)]
     load: LoadArgs,
-    /// Records a second of all producers together; -1 for as many as possible
+    /// Records per second for all producers together; -1 for no limit
     #[arg(long, value_name = "RECORDS/S", default_value_t = 1000.0)]
     throughput: f64,
     /// How many consumers, which share the partitions

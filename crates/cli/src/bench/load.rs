@@ -22,13 +22,13 @@ const MAX_RECORD_BYTES: usize = 1 << 20;
 /// How much is written, and how fast.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArgs {
-    /// How many records after the warm-up; without it --duration decides
+    /// How many records to write after the warm-up; without this option, --duration applies
     #[arg(long, visible_alias = "num-records", value_name = "N", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
-    /// How long after the warm-up, in seconds
+    /// How long to measure after the warm-up, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     duration: f64,
-    /// How long before anything counts, in seconds
+    /// The warm-up time, which is not measured, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     warm_up: f64,
     /// Bytes of a record's value: random letters

@@ -33,7 +33,7 @@ pub struct ProduceArgs {
     topic: TopicArgs,
     #[command(flatten)]
     load: LoadArgs,
-    /// Records a second of all producers together; -1 for as many as possible
+    /// Records per second for all producers together; -1 for no limit
     #[arg(
         long,
         value_name = "RECORDS/S",
@@ -95,7 +95,7 @@ pub fn rate(given: f64) -> Result<Option<f64>, Failure> {
         -1.0 => Ok(None),
         rate if rate > 0.0 && rate.is_finite() => Ok(Some(rate)),
         other => Err(Failure::new(format!(
-            "--throughput {other} is neither -1 nor a number of records a second"
+            "--throughput {other} is neither -1 nor a number of records per second"
         ))),
     }
 }

@@ -42,7 +42,7 @@ pub struct ScaleArgs {
     /// What the names of the topics begin with; seven digits follow
     #[arg(long, value_name = "TEXT", default_value = "millrace-scale-")]
     prefix: String,
-    /// Replicas of each topic [default: what the cluster gives]
+    /// The replication factor [default: the cluster's default]
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
     /// A setting of each topic, as millrace.durability=page-cache; may be repeated
@@ -66,10 +66,10 @@ pub struct ScaleArgs {
     /// Bytes of a record's value: random letters
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u16).range(..=10_000))]
     record_size: u16,
-    /// Records a second; -1 for as many as possible
+    /// Records per second; -1 for no limit
     #[arg(long, value_name = "RECORDS/S", default_value_t = 5_000.0)]
     throughput: f64,
-    /// After how long without progress a step fails, in seconds
+    /// Fail a step after this many seconds without progress
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u32,
     #[command(flatten)]

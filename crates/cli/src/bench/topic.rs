@@ -16,7 +16,7 @@ pub struct TopicArgs {
     /// Partitions of a topic that is created
     #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// Replicas of a topic that is created [default: what the cluster gives]
+    /// The replication factor if the topic is created [default: the cluster's default]
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
     /// A setting of a topic that is created, as millrace.durability=page-cache; may be repeated

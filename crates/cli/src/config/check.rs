@@ -26,7 +26,7 @@ pub struct CheckArgs {
     /// The properties of a node
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// End with 1 also after a warning
+    /// Exit with code 1 on warnings too
     #[arg(long)]
     strict: bool,
 }

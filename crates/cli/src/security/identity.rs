@@ -27,16 +27,16 @@ const UNVERIFIED: &str = "is not verified; add --config with the broker's server
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub struct SubjectArgs {
-    /// Its properties file; the command connects and logs in with it
+    /// The client's properties file, which the command uses to connect and authenticate
     #[arg(long, value_name = "FILE")]
     pub client: Option<PathBuf>,
-    /// Its certificate, in PEM or DER
+    /// The client's certificate, in PEM or DER
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// A file with its OAUTHBEARER token
+    /// A file with the client's OAUTHBEARER token
     #[arg(long, value_name = "FILE")]
     token: Option<PathBuf>,
-    /// Its user name, with or without User:
+    /// The client's user name, with or without User:
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }

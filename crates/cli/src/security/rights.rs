@@ -19,22 +19,22 @@ const ALLOW_IF_NO_ACL: Key<key::Boolean> = broker::ALLOW_EVERYONE_IF_NO_ACL_FOUN
 /// Operations and resources, with the names that `kafka-acls.sh` has for them.
 #[derive(Args, Debug)]
 pub struct RightsArgs {
-    /// Read, Write, Create, Describe, ...; once for each [default: all that the resource has]
+    /// Read, Write, Create, Describe, ...; may be repeated [default: all that the resource has]
     #[arg(long, value_name = "NAME", value_parser = parse_operation)]
     operation: Vec<Operation>,
-    /// What a producer needs on --topic and --transactional-id
+    /// Check the permissions that a producer needs on --topic and --transactional-id
     #[arg(long, requires = "topic")]
     producer: bool,
-    /// What a consumer needs on --topic and --group
+    /// Check the permissions that a consumer needs on --topic and --group
     #[arg(long, requires = "topic")]
     consumer: bool,
-    /// A topic; once for each
+    /// A topic; may be repeated
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// A group; once for each
+    /// A group; may be repeated
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// A transactional id; once for each
+    /// A transactional id; may be repeated
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
     /// The cluster itself

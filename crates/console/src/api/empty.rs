@@ -107,7 +107,7 @@ fn reason(error: &ClientError) -> String {
         _ if matches!(error, ClientError::Timeout { .. })
             || error.code() == Some(ErrorCode::RequestTimedOut) =>
         {
-            "Not all replicas answered in time; the messages may still be deleted."
+            "Not all replicas responded in time; the messages may still be deleted."
         }
         _ => return Error::from(error).message,
     };

@@ -58,7 +58,7 @@ pub async fn start(Call { client, mut params, .. }: Call) -> Result<Value> {
     let layout = resting_layout(&client, topic, &keys).await?;
     if moves.iter().any(|(key, (from, _))| layout.partitions[key].replicas != *from) {
         return Err(
-            Kind::Conflict.because("The replicas have changed since the preview; make a new one.")
+            Kind::Conflict.because("The replicas have changed since the preview; preview again.")
         );
     }
     let targets = Vec::from_iter(moves.iter().map(|(key, (_, to))| (key, Some(&to[..]))));

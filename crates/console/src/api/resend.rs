@@ -39,7 +39,8 @@ pub async fn resend(Call { state, client, params, .. }: Call) -> Result<Value> {
     };
     if fetched.offsets.is_empty() {
         let why = if fetched.throttle.is_zero() {
-            "The broker still loads the message from its store; try again in a moment."
+            "The broker is still loading the message from the object store; try again in a \
+             moment."
         } else {
             "A quota holds the message back; try again in a moment."
         };

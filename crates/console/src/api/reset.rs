@@ -44,7 +44,7 @@ pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     for key @ (topic, partition) in &keys {
         let [start, end, at_time] = [&starts, &ends, &at_time].map(|found| {
             let silent =
-                || Kind::Unavailable.because(format!("No leader of {topic}-{partition} answers."));
+                || Kind::Unavailable.because(format!("No leader of {topic}-{partition} responds."));
             found.get(key).map(|(offset, _)| offset.get()).ok_or_else(silent)
         });
         let current = commits.get(key).map(|commit| commit.offset);

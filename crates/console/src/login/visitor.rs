@@ -148,8 +148,9 @@ impl Visitor {
         log_limited!(warn, session.principal, principal = session.principal.as_str(),
             address = %self.peer, acl, "the console refuses a user who could bypass an ACL by host");
         Err(Kind::Guard.because(
-            "An ACL by host limits your rights, and brokers would see the console's address instead \
-             of yours; use a Kafka client or another login. The broker's log names the ACL.",
+            "An ACL by host limits your permissions, and brokers would see the console's \
+             address instead of yours; use a Kafka client or another login. The broker's log \
+             names the ACL.",
         ))
     }
 

@@ -135,7 +135,7 @@ impl Search<'_> {
 }
 
 fn no_leader(partition: i32) -> String {
-    format!("Partition {partition} is left out: no leader answers.")
+    format!("Partition {partition} is left out: no leader responds.")
 }
 
 impl Unread {

@@ -140,7 +140,7 @@ impl Filter {
         };
         if message.lacks_fields() {
             notes.warn(format!(
-                "Fields behind the first {} MiB of a record are left out.",
+                "Fields after the first {} MiB of a record are left out.",
                 MAX_OUTPUT_BYTES >> 20
             ));
         }

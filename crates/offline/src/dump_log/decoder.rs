@@ -19,7 +19,7 @@ pub struct DecoderArgs {
     /// Print keys with Kafka's StringDecoder, IntegerDecoder, LongDecoder or DefaultDecoder
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = "StringDecoder")]
     key_decoder_class: Option<String>,
-    /// The same for values
+    /// Print values with one of the same decoders
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = "StringDecoder")]
     value_decoder_class: Option<String>,
     /// Print the records of __consumer_offsets

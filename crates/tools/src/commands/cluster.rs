@@ -19,10 +19,10 @@ use crate::commands::api_versions;
 pub struct ClusterArgs {
     #[command(subcommand)]
     verb: Verb,
-    /// The brokers to ask first [default: localhost:9092]
+    /// The bootstrap brokers [default: localhost:9092]
     #[arg(long, short, value_name = "HOST:PORT,...", global = true)]
     bootstrap_server: Option<String>,
-    /// The controllers to ask in place of brokers
+    /// Connect to these controllers instead of brokers
     #[arg(long, short = 'C', value_name = "HOST:PORT,...", global = true)]
     #[arg(conflicts_with = "bootstrap_server")]
     bootstrap_controller: Option<String>,
@@ -42,11 +42,11 @@ enum Verb {
     ClusterId,
     /// Print the addresses of the brokers or of the controllers
     ListEndpoints {
-        /// Also the brokers that are registered and fenced
+        /// Also list fenced brokers
         #[arg(long)]
         include_fenced_brokers: bool,
     },
-    /// Print which API versions each node speaks
+    /// Print which API versions each node supports
     ApiVersions,
     /// Remove the registration of a broker that is gone for good
     Unregister {

@@ -49,10 +49,10 @@ pub struct ConsumeArgs {
     /// Begin with the oldest record
     #[arg(long)]
     from_beginning: bool,
-    /// End after so many records; -1 for no end
+    /// Exit after this many records; -1 for no limit
     #[arg(long, value_name = "N")]
     max_messages: Option<i32>,
-    /// End when no record came for so long, in milliseconds; -1 for no end
+    /// Exit if no record arrives for this many milliseconds; -1 for no limit
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<i64>,
     /// read_uncommitted, which is the default, or read_committed
@@ -69,7 +69,7 @@ pub struct ConsumeArgs {
     /// Share the topic with the other members of this group, and go on where it stands
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Go on after a record that the deserializer cannot read
+    /// Skip a record that the deserializer cannot read, and continue
     #[arg(long)]
     skip_message_on_error: bool,
     #[command(flatten)]

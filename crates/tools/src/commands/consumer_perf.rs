@@ -56,7 +56,7 @@ pub struct ConsumerPerfArgs {
     /// Bytes of one partition in a fetch [default: 1048576]
     #[arg(long, value_name = "BYTES")]
     fetch_size: Option<i32>,
-    /// End when no record came for this long
+    /// Exit if no record arrives for this long
     #[arg(long, value_name = "MS", default_value = "10000", num_args = 0..=1, default_missing_value = "10000")]
     timeout: u64,
     /// Print a line for each interval in place of the summary
@@ -74,7 +74,7 @@ pub struct ConsumerPerfArgs {
     /// Print the consumer's metrics at the end
     #[arg(long)]
     print_metrics: bool,
-    /// Consumer properties, which win over those of the file
+    /// Consumer properties, which override those in the file
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     command_property: Vec<String>,
     /// The older name of --command-config

@@ -29,7 +29,7 @@ pub struct CubArgs {
 
 #[derive(Subcommand, Debug)]
 enum Check {
-    /// Wait until the metadata name at least so many brokers
+    /// Wait until the cluster metadata lists at least this many brokers
     KafkaReady(ReadyArgs),
 }
 
@@ -39,7 +39,7 @@ struct ReadyArgs {
     expected_brokers: usize,
     /// How long to wait, in seconds
     timeout: u32,
-    /// The brokers to ask first
+    /// The bootstrap brokers
     #[arg(short, long, aliases = ["bootstrap_broker_list", "bootstrap-servers"], value_name = "HOST:PORT,...")]
     bootstrap_server: Option<String>,
     /// A properties file for the client

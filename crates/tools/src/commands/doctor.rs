@@ -31,14 +31,16 @@ const DEFAULT_MAX_DELAY_SECONDS: u32 = 300;
 
 /// Find what is wrong with a cluster.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 healthy, 1 not or not fully checked, 2 warnings, 3 critical")]
+#[command(
+    after_help = "Exit codes: 0 healthy, 1 not checked or only partly checked, 2 warnings, 3 critical"
+)]
 pub struct DoctorArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// How long a record may stay unread, a transaction open, or a rebalance under way
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_MAX_DELAY_SECONDS)]
     max_delay: u32,
-    /// How long a broker may take for one answer
+    /// How long to wait for each response from a broker
     #[arg(long, value_name = "MS", default_value_t = 3_000)]
     timeout: u32,
     /// Leave out the findings of these checks

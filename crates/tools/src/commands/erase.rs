@@ -45,13 +45,14 @@ pub struct EraseArgs {
     /// A key to erase; may be repeated. If a topic's keys have a schema, as `consume --decode` prints it
     #[arg(long, allow_hyphen_values = true)]
     key: Vec<String>,
-    /// A key that is no text, in hexadecimal digits; may be repeated
+    /// A binary key, in hexadecimal; may be repeated
     #[arg(long, value_name = "HEX", value_parser = from_hex)]
     key_hex: Vec<Bytes>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Then write a tombstone wherever the key was, so that consumers' tables drop it; it holds the key
+    /// After the erasure, write a tombstone wherever the key was, so that consumers drop the key
+    /// from their tables. The tombstone contains the key
     #[arg(long)]
     tombstone: bool,
     /// Do not look for the keys first; without a key index that reads each topic once
@@ -61,7 +62,7 @@ pub struct EraseArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone", "no_search"])]
     #[allow(clippy::option_option, reason = "the option may come without its value")]
     status: Option<Option<Uuid>>,
-    /// End an erasure that cannot finish; what it has removed stays removed
+    /// Cancel an erasure that cannot finish; records that were already removed stay removed
     #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["topic", "key", "key_hex", "tombstone", "no_search", "status", "wait"])]
     cancel: Option<Uuid>,
     /// How long to wait for completion [default: 60, with --status 0]

@@ -96,7 +96,7 @@ struct Targets {
 
 #[derive(Args, Debug)]
 struct DowngradeMode {
-    /// Also if metadata are lost for good
+    /// Downgrade even if metadata is lost permanently
     #[arg(long = "unsafe")]
     is_unsafe: bool,
     /// Only check whether the change is possible

@@ -68,10 +68,10 @@ enum KeyFormat {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Partitioner {
-    /// That of Java's clients and of millrace produce
+    /// The partitioner of the Java client and of millrace produce
     #[value(alias = "java")]
     Murmur2,
-    /// That of librdkafka and the clients built on it
+    /// The partitioner of librdkafka and the clients built on it
     #[value(alias = "librdkafka")]
     Crc32,
 }

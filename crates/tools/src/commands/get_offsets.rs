@@ -42,10 +42,10 @@ pub struct GetOffsetsArgs {
     /// Leave out the topics that brokers keep for themselves
     #[arg(long)]
     exclude_internal_topics: bool,
-    /// An option of Kafka 2, which ignored it too
+    /// Ignored; accepted for compatibility with Kafka 2
     #[arg(long, hide = true)]
     offsets: Option<i32>,
-    /// The same
+    /// Ignored; accepted for compatibility with Kafka 2
     #[arg(long, hide = true)]
     max_wait_ms: Option<i32>,
     #[command(flatten)]

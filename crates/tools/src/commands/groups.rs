@@ -49,10 +49,10 @@ pub struct GroupsArgs {
     /// All topics that the group has offsets of
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
-    /// With --describe: who is in the group
+    /// With --describe: show the members of the group
     #[arg(long)]
     members: bool,
-    /// With --describe: how far the group has come; this is what it does by itself
+    /// With --describe: show committed offsets and lag (the default)
     #[arg(long)]
     offsets: bool,
     /// With --describe: the group's state. With --list: show states, or only groups in these
@@ -66,7 +66,7 @@ pub struct GroupsArgs {
     verbose: bool,
     #[command(flatten)]
     reset: Reset,
-    /// How long a call may take, in milliseconds
+    /// The timeout of each request, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout: Option<u64>,
     #[command(flatten)]
@@ -84,7 +84,7 @@ struct Action {
     /// Delete groups without members, and their offsets
     #[arg(long)]
     delete: bool,
-    /// Move the offsets of groups without members
+    /// Reset the offsets of groups that have no members
     #[arg(long)]
     reset_offsets: bool,
     /// Delete offsets of a group
@@ -98,34 +98,35 @@ struct Action {
 /// Where offsets shall be moved to, and whether they really are.
 #[derive(Args, Debug)]
 struct Reset {
-    /// To this offset, or the nearest there is
+    /// Reset to this offset, or to the nearest available offset
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// To the first offset
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// To where it is; to the end where the group has no offset
+    /// Reset to the current committed offset, or to the latest offset if the group has none
     #[arg(long)]
     to_current: bool,
-    /// To the first record as new as YYYY-MM-DDThh:mm:ss.sss
+    /// Reset to the first record at or after YYYY-MM-DDThh:mm:ss.sss
     #[arg(long, value_name = "DATETIME")]
     to_datetime: Option<String>,
-    /// To the first record that is at most as old as PnDTnHnMnS
+    /// Reset to the first record that is at most as old as PnDTnHnMnS
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<String>,
-    /// By so many records forward, or back if negative
+    /// Shift the offsets by this number; a negative number shifts them back
     #[arg(long, value_name = "N")]
     shift_by: Option<i64>,
-    /// To what a CSV file says in lines of TOPIC,PARTITION,OFFSET, or of GROUP,TOPIC,PARTITION,OFFSET
+    /// Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET, or of
+    /// GROUP,TOPIC,PARTITION,OFFSET
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
     /// Show only what would be done
     #[arg(long)]
     dry_run: bool,
-    /// Really move them
+    /// Apply the reset
     #[arg(long)]
     execute: bool,
     /// Print lines that --from-file reads

@@ -60,7 +60,7 @@ pub struct ProduceArgs {
     /// none, gzip, snappy, lz4 or zstd; gzip where no name follows
     #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
-    /// Bytes of a batch
+    /// The batch size in bytes
     #[arg(long, value_name = "BYTES")]
     batch_size: Option<u64>,
     /// The older name of --batch-size, which wins over it
@@ -72,7 +72,7 @@ pub struct ProduceArgs {
     /// How long a batch waits for more records, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout: Option<u64>,
-    /// How long a broker may take, in milliseconds
+    /// The request timeout, in milliseconds
     #[arg(long, value_name = "MS")]
     request_timeout_ms: Option<u64>,
     /// Wait for each record's acknowledgement before the next line
@@ -81,7 +81,7 @@ pub struct ProduceArgs {
     /// How long to wait for the topic and its leaders, in milliseconds
     #[arg(long, value_name = "MS")]
     max_block_ms: Option<u64>,
-    /// Bytes that records not acknowledged yet may take
+    /// The buffer size for unacknowledged records, in bytes
     #[arg(long, value_name = "BYTES")]
     max_memory_bytes: Option<u64>,
     /// The class that reads lines; only the default exists here

@@ -44,12 +44,12 @@ pub struct ProducerPerfArgs {
     /// How many records to write
     #[arg(long, value_name = "N")]
     num_records: i64,
-    /// Records a second; -1 for as many as possible
+    /// Records per second; -1 for no limit
     #[arg(long, value_name = "RECORDS/S")]
     throughput: f64,
     #[command(flatten)]
     payload: PayloadArgs,
-    /// Producer properties, which win over those of the file
+    /// Producer properties, which override those in the file
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     command_property: Vec<String>,
     /// The older name of --command-property

@@ -147,22 +147,23 @@ impl AdoptArgs {
         let has = |wanted: StoreFinding| surveyed.values().any(|one| one.finding == wanted as i8);
         refuse_if(
             has(StoreFinding::Diverged) && !self.drop_diverged,
-            "Nothing was changed: in the partitions that have diverged, this cluster has other records \
-             than the store from KNOWN-END on. Copy the store if you need its records, and give \
-             --drop-diverged to delete them.",
+            "Nothing was changed: in the partitions that have diverged, this cluster has \
+             different records than the object store from KNOWN-END on. Copy the object store \
+             if you need its records, and give --drop-diverged to delete them.",
         )?;
         refuse_if(
             has(StoreFinding::Uncompared) && !self.drop_uncompared,
-            "Nothing was changed: in the partitions that cannot be compared, this cluster has records \
-             from KNOWN-END on whose offsets have expired or are missing in the store. Save those that \
-             you need, and give --drop-uncompared to delete them.",
+            "Nothing was changed: in the partitions that cannot be compared, this cluster has \
+             records from KNOWN-END on whose offsets have expired or are missing in the \
+             object store. Save those that you need, and give --drop-uncompared to delete \
+             them.",
         )?;
         let unlisted = surveyed.iter().filter(|(_, one)| one.unlisted_segments > 0);
         let unlisted = join(unlisted.map(|(partition, _)| partition_name(partition)), ", ");
         let why = format!(
-            "Nothing was changed: the store has segments of {unlisted} that no manifest lists. Their \
-             upload was cut short, or their manifest is lost. Restore that manifest, or give \
-             --drop-unlisted to delete them."
+            "Nothing was changed: the object store has segments of {unlisted} that no \
+             manifest lists. Their upload was cut short, or their manifest is lost. Restore \
+             that manifest, or give --drop-unlisted to delete them."
         );
         refuse_if(!unlisted.is_empty() && !self.drop_unlisted, why)
     }
@@ -202,7 +203,10 @@ async fn forget(args: &ForgetArgs, output: Output) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("tier")?;
     let first = first_broker(cluster).await?;
     if !args.yes {
-        confirm("Give the store up? Objects that are left there stay.", "Nothing was changed")?;
+        confirm(
+            "Stop using the object store? Objects that remain there are not deleted.",
+            "Nothing was changed",
+        )?;
     }
     let ManageStoreResponse { store, removed_tiers, .. } =
         ask(cluster, first, &request(StoreStep::Forget)).await?;

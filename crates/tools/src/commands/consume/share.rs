@@ -33,19 +33,19 @@ pub struct ShareConsumeArgs {
     /// The share group [default: console-share-consumer]
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// End after so many records; -1 for no end
+    /// Exit after this many records; -1 for no limit
     #[arg(long, value_name = "N")]
     max_messages: Option<i32>,
-    /// End when no record came for so long, in milliseconds; -1 for no end
+    /// Exit if no record arrives for this many milliseconds; -1 for no limit
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<i64>,
-    /// Reject each record in place of accepting it
+    /// Reject each record instead of accepting it
     #[arg(long)]
     reject: bool,
-    /// Release each record in place of accepting it, which counts as a failed delivery
+    /// Release each record instead of accepting it, which counts as a failed delivery
     #[arg(long)]
     release: bool,
-    /// Reject a record that the deserializer cannot read, and go on
+    /// Reject a record that the deserializer cannot read, and continue
     #[arg(long)]
     reject_message_on_error: bool,
     /// A consumer property, as NAME=VALUE: group.id, client.id, max.poll.records,

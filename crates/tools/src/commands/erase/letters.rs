@@ -128,8 +128,9 @@ impl<'a> DeadLetters<'a> {
                 let places = set_of(options).into_iter().map(|option| format!("#{}", option + 1));
                 let places = join(places, ", ");
                 let why = format!(
-                    "the dead letters of key {places} stay in {topic}, since records of other topics \
-                     have that key there too, or further letters keep coming; --topic {topic} erases all of them"
+                    "the dead letters of key {places} stay in {topic}, since records of other \
+                     topics have that key there too, or more dead letters keep coming; \
+                     --topic {topic} erases all of them"
                 );
                 failure::defer(why, || {});
             }

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
 
 /// What a cancelled erasure leaves.
-pub const AFTER_CANCELLING: &str = "What it has removed stays removed. Replicas and tiers that it \
-                                    has not reached serve the records again, until you erase the keys anew.";
+pub const AFTER_CANCELLING: &str = "What it has removed stays removed. Replicas and tiers that it has not reached serve the \
+    records again, until you erase the keys again.";
 
 /// Prints an erasure once it has ended or `wait` has passed. Fails unless it is complete. Returns how many copies of
 /// records it has removed.
@@ -114,7 +114,7 @@ fn words(reason: WaitReason) -> (&'static str, &'static str) {
         WaitReason::Unregistered => ("not registered", MOVE),
         WaitReason::FailedDirectory => ("failed directory", MOVE),
         WaitReason::Tier => {
-            ("tier", "A tier is rewritten by its partition's leader, which needs the store.")
+            ("tier", "A tier is rewritten by its partition's leader, which needs the object store.")
         }
     }
 }

@@ -30,7 +30,7 @@ const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 pub struct AllGroupsArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// List groups; there is nothing else to do
+    /// List groups (the only action)
     #[arg(long)]
     list: bool,
     /// Only groups of consumers, also those that only have offsets

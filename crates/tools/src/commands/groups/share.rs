@@ -41,10 +41,10 @@ pub struct ShareGroupsArgs {
     /// All topics that the group has start offsets of
     #[arg(long)]
     all_topics: bool,
-    /// With --describe: who is in the group
+    /// With --describe: show the members of the group
     #[arg(long)]
     members: bool,
-    /// With --describe: start offsets and lag; this is what it does by itself
+    /// With --describe: show start offsets and lag (the default)
     #[arg(long)]
     offsets: bool,
     /// With --describe: the group's state. With --list: show states, or only groups in these
@@ -55,7 +55,7 @@ pub struct ShareGroupsArgs {
     verbose: bool,
     #[command(flatten)]
     reset: Reset,
-    /// How long a call may take, in milliseconds
+    /// The timeout of each request, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout: Option<u64>,
     #[command(flatten)]
@@ -73,7 +73,7 @@ struct ShareAction {
     /// Delete groups without members, and their state
     #[arg(long)]
     delete: bool,
-    /// Have a group without members begin anew at other offsets
+    /// Reset the start offsets of a group that has no members
     #[arg(long)]
     reset_offsets: bool,
     /// Delete a group's state of whole topics

@@ -44,10 +44,10 @@ pub struct StreamsGroupsArgs {
     /// With --describe: the members and their tasks
     #[arg(long)]
     members: bool,
-    /// With --describe: how far the group has come; this is what it does by itself
+    /// With --describe: show committed offsets and lag (the default)
     #[arg(long)]
     offsets: bool,
-    /// With --describe: the processors and stores of the application
+    /// With --describe: the processors and state stores of the application
     #[arg(long)]
     topology: bool,
     /// With --describe: the group's state. With --list: show states, or only groups in these
@@ -64,7 +64,7 @@ pub struct StreamsGroupsArgs {
     /// With --delete, or --reset-offsets --execute: also delete changelogs and repartition topics
     #[arg(long)]
     delete_all_internal_topics: bool,
-    /// How long a call may take, in milliseconds
+    /// The timeout of each request, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout: Option<u64>,
     #[command(flatten)]
@@ -82,7 +82,7 @@ struct StreamsAction {
     /// Delete groups without members, and their offsets
     #[arg(long)]
     delete: bool,
-    /// Move the offsets of groups without members
+    /// Reset the offsets of groups that have no members
     #[arg(long)]
     reset_offsets: bool,
     /// Delete offsets of a group

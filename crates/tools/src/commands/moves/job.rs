@@ -27,18 +27,19 @@ use crate::commands::reassign_partitions::plan::{numbers, plural};
 pub struct MoveArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Act without asking
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     /// Only show the plan
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Bring the replicas back to where they were before the command
+    /// Move the replicas back to where they were before the command
     #[arg(long)]
     pub undo: bool,
     #[command(flatten)]
     pace: Pace,
-    /// Where the way back is kept [default: millrace-drain-ID.json or millrace-rebalance.json]
+    /// The file that stores the rollback plan [default: millrace-drain-ID.json or
+    /// millrace-rebalance.json]
     #[arg(long, value_name = "FILE")]
     state_file: Option<PathBuf>,
     /// Text or JSON.

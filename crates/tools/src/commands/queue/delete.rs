@@ -23,7 +23,8 @@ use crate::admin::join;
 pub(super) struct DeleteArgs {
     #[command(flatten)]
     queue: Named,
-    /// Also with unfinished records, waiting dead letters, or other groups that read its topics
+    /// Delete the queue even if it has unfinished records or waiting dead letters, or if other
+    /// groups read its topics
     #[arg(long)]
     force: bool,
 }
@@ -159,7 +160,9 @@ async fn check_rights(cluster: &ClusterClient, parts: &Parts) -> Result<(), Fail
     rights.into_iter().try_for_each(|(kind, name, operations)| {
         refuse_if(
             operations & Operation::Delete.bit() == 0,
-            format!("this client lacks the right Delete on the {kind} {name}; nothing is deleted"),
+            format!(
+                "this client lacks the Delete permission on the {kind} {name}; nothing is deleted"
+            ),
         )
     })
 }

@@ -57,7 +57,7 @@ const MAX_CLOCK_SKEW_MS: i64 = 1000;
 pub(super) struct RedriveArgs {
     #[command(flatten)]
     queue: Named,
-    /// A further topic that letters may go to, beside the one of the queue's name
+    /// Another topic that dead letters may be sent to, besides the topic with the queue's name
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Send the letters at these offsets, which the bookmark has passed, in place of those that wait
@@ -171,7 +171,8 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
     text.extend(topics.iter().map(|(topic, count)| format!("\n{count} to the topic {topic}")));
     if sent_before > 0 {
         text += &format!(
-            "\n{sent_before} left out, because another run has sent or passed them; --again with other offsets than before sends them anew"
+            "\n{sent_before} left out, because another run has sent or passed them; --again \
+             with other offsets than before sends them again"
         );
     }
     output.print(
@@ -366,7 +367,7 @@ impl Redrive<'_> {
                 // Later letters are written already. A new range behind this one would send them twice.
                 Err(Obstacle { offset, why, may_pass: false }) if self.args.again.is_some() => {
                     failure::defer(
-                        format!("left out the letter at offset {offset}: {}", why.message),
+                        format!("left out the dead letter at offset {offset}: {}", why.message),
                         || {},
                     );
                 }

@@ -83,7 +83,8 @@ impl Logs for Remote<'_> {
                         Some(format!("it stays at offset {reached}, before {goal}"))
                     } else {
                         let is_cold = from < self.offset_of(place, EARLIEST_LOCAL).await?;
-                        is_cold.then(|| format!("it does not get offset {from} from its store"))
+                        is_cold
+                            .then(|| format!("it does not get offset {from} from its object store"))
                     }
                 }
             };
@@ -194,5 +195,5 @@ fn at(place: usize, why: &dyn std::fmt::Display) -> Unreadable {
 }
 
 fn no_partition() -> ClientError {
-    ClientError::Codec("the broker's answer lacks the partition".to_owned())
+    ClientError::Codec("the broker's response lacks the partition".to_owned())
 }

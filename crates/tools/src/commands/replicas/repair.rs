@@ -101,7 +101,7 @@ impl Repair<'_> {
             }
             Cure::NoneWhole => Err(Failure::new(
                 "each replica that could be copied from lacks something, so a copy would drop \
-                 records for good; save the partition's folder of each broker",
+                 records for good; save the partition's directory on each broker",
             )),
             Cure::Undecided => Err(Failure::new(
                 "the records do not show which replica is right; look at them with `millrace \

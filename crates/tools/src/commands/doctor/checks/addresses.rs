@@ -10,7 +10,7 @@ use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 
 /// What a wrong address for clients does.
-pub const CLIENTS_FAIL: &str = "clients do not reach the leaders there, so reads and writes fail";
+pub const CLIENTS_FAIL: &str = "clients cannot reach the leaders there, so reads and writes fail";
 
 /// A finding about an address, with its advice.
 pub fn finding(severity: Severity, problem: String, effect: &str, commands: &Commands) -> Finding {
@@ -39,7 +39,7 @@ pub fn loopback(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }
     let problem =
         format!("a loopback address is advertised only by {}", named("broker", local.keys()));
-    let effect = "clients on other machines do not reach the leaders there";
+    let effect = "clients on other machines cannot reach the leaders there";
     vec![finding(Severity::Warning, problem, effect, commands)]
 }
 
@@ -72,7 +72,7 @@ pub fn other_listeners(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 
 fn untried(name: &str, why: &str) -> Finding {
     let problem = format!("listener {name} could not be checked from this machine; {why}");
-    let advice = "run doctor also by this listener, on a machine that uses it";
+    let advice = "also run doctor through this listener, from a machine that uses it";
     Check::WrongAddress.found(Severity::Note, problem).step(advice, [])
 }
 
@@ -82,7 +82,7 @@ fn other_listener(name: &str, all: &[(BrokerId, &Listener)], commands: &Commands
     let effect = if replicates {
         "brokers cannot replicate by that address, so acks=all waits or fails"
     } else {
-        "clients of that listener do not reach each broker"
+        "clients of that listener cannot reach every broker"
     };
     let found = |problem| finding(Severity::critical_if(replicates), problem, effect, commands);
     let same = duplicates(all.iter().map(|(id, listener)| (*id, &listener.address)));

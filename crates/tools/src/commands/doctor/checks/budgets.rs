@@ -18,10 +18,14 @@ const WARNING_PERCENT: i64 = 70;
 const LASTING: [(&str, &str, &str); 10] = [
     ("connections", "connections of clients", "new clients are refused"),
     ("gateways", "callers of the gateways and the console", "new callers are refused"),
-    ("nodes", "connections of other nodes", "further nodes need the places of clients"),
+    (
+        "nodes",
+        "connections of other nodes",
+        "connections from more nodes use up the connections for clients",
+    ),
     (
         "waiting",
-        "waiting requests and unread answers",
+        "waiting requests and unread responses",
         "fetches do not wait, and stalled clients are closed",
     ),
     ("sessions", "fetch sessions", "new consumers send full fetches"),
@@ -80,20 +84,20 @@ fn finding(
         .effect(&format!("when it runs short, {effect}"));
     let found = match &**name {
         "coordinators" => found.step(
-            &format!("delete those of the groups without members that are abandoned{}{}", mirror_exception(facts), largest_families(facts)),
+            &format!("delete the empty groups that are no longer used{}{}", mirror_exception(facts), largest_families(facts)),
             [commands.line("groups", "--list --state Empty")],
         ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
         "transactions" => found.step(
             "lower transactional.id.expiration.ms for all brokers, but not below the longest pause of an application",
             [],
         ),
-        "producers" => found.step("find the application that makes a producer for each record", []),
+        "producers" => found.step("find the application that creates a producer for each record", []),
         _ => found.step(
             "find the clients that hold them; the broker's log names those that it refuses",
             [],
         ),
     };
-    Some(found.step(&format!("if the load is wanted, {more}"), []))
+    Some(found.step(&format!("if the load is expected, {more}"), []))
 }
 
 /// A group that a mirror copies has no members here, but is not abandoned.

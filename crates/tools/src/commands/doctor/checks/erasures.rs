@@ -17,7 +17,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             .effect("some disks or objects may still have its records")
             .step("see what it waits for", [commands.line("erase", &format!("--status={id}"))])
             .step(
-                "if it cannot finish, end it, and erase the keys again later",
+                "if it cannot finish, cancel it, and erase the keys again later",
                 [commands.line("erase", &format!("--cancel={id}"))],
             )
     };

@@ -51,8 +51,8 @@ impl Case<'_> {
     fn down(&self) -> Finding {
         let id = self.id;
         let finding = Check::BrokerDown.warning(format!("broker {id} is down: {}", self.silence()));
-        let advice = "read the end of its log, and start it; if its disks are lost, start it with \
-                      the same node.id on newly formatted ones";
+        let advice = "read the end of its log, and start it; if its disks are lost, start it with the same \
+            node.id on newly formatted disks";
         self.offer_drain(
             finding.step(advice, []).step(WATCH, self.watch()),
             "if it is gone for good",
@@ -61,7 +61,8 @@ impl Case<'_> {
 
     fn cut_off(&self) -> Finding {
         let problem = format!("broker {} runs, but has no session with the controller", self.id);
-        let advice = "check its network path to the controllers, and its log for refused logins";
+        let advice =
+            "check its network path to the controllers, and its log for authentication failures";
         let command = self.commands.line("quorum", "describe --status");
         Check::BrokerCutOff.warning(problem).step(advice, [command])
     }
@@ -84,7 +85,10 @@ impl Case<'_> {
         let advice = "check its load, its certificate, the firewall and its advertised.listeners";
         Check::BrokerUnreachable
             .found(Severity::critical_if(led > 0), problem)
-            .effect(&format!("clients here miss the leader of {}", counted(led, "partition")))
+            .effect(&format!(
+                "clients on this machine cannot reach the leader of {}",
+                counted(led, "partition")
+            ))
             .step(advice, [self.commands.line("api-versions", "")])
     }
 
@@ -115,7 +119,7 @@ impl Case<'_> {
             problem = format!("{problem}, logs take {}", size(by_topic.values().sum()));
         }
         let finding = Check::DiskFull.found(Severity::critical_if(is_full), problem).step(
-            "enlarge the disk, delete other files on it, or even out the brokers",
+            "enlarge the disk, delete other files on it, or rebalance the brokers",
             [self.commands.line("rebalance", "")],
         );
         let Some((topic, bytes)) = by_topic.into_iter().max_by_key(|(_, bytes)| *bytes) else {
@@ -174,7 +178,7 @@ impl Case<'_> {
     fn idle(&self) -> Finding {
         let has_leaders = self.impact.leaderless.is_empty();
         let check = if has_leaders { Check::ReplicasBehind } else { Check::NoLeader };
-        let advice = "read its log: it may be stopping, miss a log directory, or have lost records";
+        let advice = "read its log: it may be stopping, lack a log directory, or have lost records";
         let problem = format!("broker {} runs, but does not serve some of its replicas", self.id);
         let mut finding = check.warning(problem);
         let has_lost_isr = |name: &&TopicPartition| {
@@ -183,7 +187,7 @@ impl Case<'_> {
         };
         if self.impact.leaderless.iter().any(has_lost_isr) {
             let lost = "the replicas that were in sync have lost their disks or records; if no such disk \
-                        returns, start all brokers that have kept theirs, and order the election below";
+                returns, start all brokers that have kept theirs, and run the election below";
             finding = finding.step(lost, []);
         }
         finding.step(advice, []).step(WATCH, self.watch())

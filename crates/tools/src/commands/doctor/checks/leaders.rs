@@ -23,7 +23,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         return Vec::new();
     };
     vec![if skew(facts, |partition| partition.replicas.first().copied()).is_some() {
-        finding.step("even out the assignment", [commands.line("rebalance", "")])
+        finding.step("rebalance the replica assignment", [commands.line("rebalance", "")])
     } else {
         let arguments = "--election-type preferred --all-topic-partitions";
         finding.step("elect the preferred leaders", [commands.line("leader-election", arguments)])

@@ -41,7 +41,8 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
             let lacking = named("broker", lacking.iter());
             let problem = format!("The master key '{id}' is in use, and missing on {lacking}");
             let finding = Check::MasterKey.warning(problem);
-            let finding = finding.effect("what it has sealed cannot be read there");
+            let finding =
+                finding.effect("data that was encrypted with this key cannot be read there");
             findings.push(finding.step("add the key there, below the first line", []));
         } else if !current.contains(id) {
             findings.push(not_current(facts, id, &users));
@@ -82,7 +83,9 @@ fn differing(facts: &Facts, id: &str) -> Option<Finding> {
     let others = named("broker", others.iter());
     let problem = format!("The master key '{id}' of broker {first} is another key on {others}");
     let finding = Check::MasterKey.warning(problem);
-    Some(finding.effect("the tiers that one broker seals with it cannot be read by another"))
+    Some(finding.effect(
+        "tiered data that one broker encrypts with this key cannot be read by another broker",
+    ))
 }
 
 /// The brokers that may need more keys than they report. A broker does not know the key of a directory

@@ -131,12 +131,13 @@ fn finding(mirror: &str, trouble: Trouble, topics: &str, commands: &Commands) ->
     match trouble {
         Trouble::Stopped => Check::Mirror
             .found(Severity::Critical, format!("mirror {mirror} has stopped in {topics}"))
-            .effect("the source has another history, and this cluster may have the last copy of some records")
+            .effect("the log of the source has diverged, and this cluster may have the last copy of \
+                some records")
             .step("see the reason, and the safe remedy for each topic", describe(mirror, commands)),
         Trouble::Unattended => Check::Mirror
             .warning(format!("no process of mirror {mirror} copies {topics}"))
             .effect("new records of the source do not arrive, and producers are refused here")
-            .step("start a process with the mirror's file", [commands.line("mirror run", &file_of(mirror))]),
+            .step("start a mirror process with the mirror's properties file", [commands.line("mirror run", &file_of(mirror))]),
         Trouble::Behind => Check::Mirror
             .warning(format!("mirror {mirror} is behind its source in {topics}"))
             .effect("a failover would lose the records that are not copied yet")

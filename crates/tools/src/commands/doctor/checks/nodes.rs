@@ -36,7 +36,7 @@ pub fn clocks(facts: &Facts, _: &Commands) -> Vec<Finding> {
         let problem = format!("the clock of {owner} is {} {side} the cluster", span(ahead_ms));
         let finding = Check::Clock
             .found(severity, problem)
-            .effect("timestamps, retention and the expiry of logins depend on it")
+            .effect("timestamps, retention and the expiry of authenticated sessions depend on it")
             .step("on that machine, turn NTP on", ["timedatectl set-ntp true".to_owned()]);
         (certain_ms > MAX_CLOCK_DIFFERENCE_MS).then_some(finding)
     };
@@ -62,9 +62,10 @@ pub fn certificates(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     for ((end_ms, subject, is_refused), (brokers, listeners)) in users {
         let left_ms = end_ms.saturating_sub(facts.now.get());
         let (refusal, advice) = match (is_refused, left_ms < CERTIFICATE_WARNING_MS) {
-            (true, _) => {
-                (", and the new stores are refused", "correct them as the broker's log says")
-            }
+            (true, _) => (
+                ", and the new key stores or trust stores are refused",
+                "correct them as the broker's log says",
+            ),
             (false, true) => ("", "renew it; a broker reads these files again without a restart"),
             (false, false) => continue,
         };
@@ -132,10 +133,10 @@ pub fn flapping(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let problem = format!("broker {id} was fenced {count} times in the last {minutes} minutes");
         let filter = "grep -o '^ *broker\\.[a-z.]*\\.ms=[^ ]*'";
         let show = commands.line("configs", &format!("--describe --all --broker {id} | {filter}"));
-        let advice = "look in its log for crashes, pauses and lost links; if its machine stalls, raise \
-                      broker.session.timeout.ms on all nodes";
-        let effect =
-            "each time its leaders move, and producers without idempotence may write records twice";
+        let advice = "look in its log for crashes, pauses and lost connections; if its machine stalls, \
+            raise broker.session.timeout.ms on all nodes";
+        let effect = "each time, its partitions change leader, and producers without idempotence may \
+             write records twice";
         Some(Check::BrokerFlaps.warning(problem).effect(effect).step(advice, [show]))
     };
     facts.brokers.keys().filter_map(finding).collect()

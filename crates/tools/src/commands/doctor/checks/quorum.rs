@@ -40,8 +40,8 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let nodes = named("controller", separate);
         let problem =
             format!("disks, clocks and certificates are checked on brokers, not on {nodes}");
-        let advice = "let your monitoring watch the free space, the clock and the certificates of \
-                      those machines; then leave this note out";
+        let advice = "monitor the free space, the clock and the certificates of those machines yourself; \
+            then hide this finding with --ignore";
         let finding = Check::SeparateControllers.found(Severity::Note, problem);
         findings
             .push(finding.step(advice, [commands.line("doctor", "--ignore separate-controllers")]));
@@ -67,14 +67,14 @@ fn lost(facts: &Facts, commands: &Commands) -> Finding {
     let recover = ["millrace quorum recover --config FILE".to_owned()];
     let describe = [commands.line("quorum", "describe --replication")];
     if is_gone {
-        let first = "if their old disks still exist, start them on those; otherwise stop all nodes, \
-                     and make a controller that has metadata the only voter";
+        let first = "if their old disks still exist, start them with those disks; otherwise stop all \
+            nodes, and make a controller that has metadata the only voter";
         let then = "start that controller, and then the other nodes; the lost controllers copy the \
                     metadata, and vote again";
         return finding.step(first, recover).step(then, describe);
     }
-    let start = "start the controllers that the brokers' logs name as silent, or repair the network \
-                 between them; then this answers again";
+    let start = "start the controllers that the brokers' logs report as unreachable, or repair the \
+        network between them; then this command works again";
     let otherwise = "only if the disks of a majority are lost for good: stop all nodes, and make a \
                      controller that has metadata the only voter";
     finding.step(start, describe).step(otherwise, recover)

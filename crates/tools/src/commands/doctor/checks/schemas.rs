@@ -37,7 +37,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let problem = format!("{topic} has schema validation, but _schemas is not adopted");
         let finding = Check::SchemaRegistry.found(Severity::Critical, problem);
         findings.push(finding.effect("topics with validation take no records").step(
-            "turn validation off, or stop the other registry and take its topic over",
+            "turn validation off, or stop the other registry and adopt its topic",
             [commands.line("schemas adopt", "")],
         ));
     }
@@ -48,10 +48,16 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             "the schema registry may have lost schemas in an unclean election at {}",
             Timestamp(time).to_utc()
         );
-        findings.push(Check::SchemaRegistry.warning(problem).effect("consumers cannot read records with a lost id").step(
-            "compare the subjects with your sources, and import each lost schema under its old id; this warning ends seven days after the election",
-            [commands.line("schemas list", "")],
-        ));
+        findings.push(
+            Check::SchemaRegistry
+                .warning(problem)
+                .effect("consumers cannot read records with a lost id")
+                .step(
+                    "compare the subjects with your sources, and import each lost schema under its \
+             old id; this warning disappears seven days after the election",
+                    [commands.line("schemas list", "")],
+                ),
+        );
     }
     if let Some((bytes, limit)) = status["bytes"].as_u64().zip(status["maxBytes"].as_u64())
         && bytes >= limit / 100 * NEARLY_FULL_PERCENT
@@ -86,7 +92,10 @@ fn conflict_finding(conflict: &Value, commands: &Commands) -> Finding {
             .warning(problem)
             .effect("a record of such a nested message can be read as another message; records of top-level messages are not affected")
             .step(
-                "if producers write these nested messages, declare them before the map fields in the .proto file, delete this version softly, and let the producers register the new file. The old id keeps working. In a subject of keys, a new id moves keys to other partitions. Otherwise --ignore schema-ids hides this warning",
+                "if producers write these nested messages, declare them before the map fields \
+                 in the .proto file, soft-delete this version, and let the producers register \
+                 the new file. The old id keeps working. In a subject of keys, a new id moves \
+                 keys to other partitions. Otherwise --ignore schema-ids hides this warning",
                 [commands.line("schemas delete", &deletion)],
             );
     }

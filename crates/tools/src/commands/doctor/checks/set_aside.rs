@@ -18,7 +18,7 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
         findings.extend(report.folders.iter().map(|folder| describe(facts, *id, folder)));
         if let more @ 1.. = (report.count as usize).saturating_sub(report.folders.len()) {
             let problem = format!("broker {id} has set aside {}", counted(more, "more folder"));
-            let advice = "list the folders in its log directories whose names end in -stray";
+            let advice = "list the directories in its log directories whose names end in -stray";
             findings.push(Check::SetAside.found(Severity::Note, problem).step(advice, []));
         }
     }
@@ -37,7 +37,7 @@ fn describe(facts: &Facts, id: BrokerId, folder: &StrayReport) -> Finding {
     } else {
         let hours = folder.expires_ms.saturating_sub(facts.now.get()).max(0) / HOUR_MS;
         let left = counted(usize::try_from(hours).unwrap_or(0), "hour");
-        format!("the broker removes {path} in {left}, or sooner if the disk needs the room")
+        format!("the broker removes {path} in {left}, or sooner if the disk needs the space")
     };
     let encrypts = facts.brokers.get(&id).is_some_and(|broker| broker.keys.is_some());
     let keys = if encrypts { " --config server.properties" } else { "" };
@@ -52,7 +52,8 @@ fn describe(facts: &Facts, id: BrokerId, folder: &StrayReport) -> Finding {
 fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
     const RESCUE: &str = "on that machine, read the records and produce again those that you need; \
                           then remove the folder";
-    const READ: &str = "nothing, unless you miss records; on that machine, this reads them";
+    const READ: &str =
+        "nothing, unless records are missing; to read the records, run this on that machine";
     match reason {
         "cut" => (Severity::Warning, "they were committed, and the leader lacks them", RESCUE),
         "diverged" => (
@@ -67,19 +68,20 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
         "unerased" => (
             Severity::Warning,
             "a repair replaced this copy, which may still have erased keys",
-            "remove the folder, unless a second node was wrong too and you miss its last records; on \
-             that machine, this reads them",
+            "remove the directory, unless a second node was also faulty and its last records \
+             are missing; to read the records, run this on that machine",
         ),
         "doubtful" => (
             Severity::Note,
-            "the cluster went on without this node, and may have acknowledged some of them",
+            "the cluster continued without this node, and may have acknowledged some of them",
             READ,
         ),
         "torn" => (
             Severity::Warning,
-            "they were committed, and a start could not read the log on from there",
-            "if another replica had them, only remove the folder; otherwise, on that machine, read the \
-             records and produce again those that you need",
+            "they were committed, and the broker could not read the log past that point at \
+             startup",
+            "if another replica had the records, just remove the directory; otherwise, on \
+             that machine, read the records and produce the ones that you need again",
         ),
         "unmarked" => {
             (Severity::Note, "nothing showed that this last segment belongs to the log", READ)
@@ -88,8 +90,9 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
         _ => (
             Severity::Note,
             "no replica of the cluster belongs to it, and it may be the only copy",
-            "if the topic was deleted on purpose, remove the folder; otherwise follow \"Records \
-             that are set aside\" in the manual; on that machine, this reads the records",
+            "if the topic was deleted on purpose, remove the directory; otherwise follow \
+             \"Records that are set aside\" in the manual; on that machine, this reads the \
+             records",
         ),
     }
 }

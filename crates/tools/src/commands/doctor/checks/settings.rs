@@ -108,8 +108,8 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     if !moves.is_empty() {
         let problem = format!("a reassignment moves {}", partitions(&Vec::from_iter(moves.keys())));
         let list = commands.line("reassign-partitions", "--list");
-        let advice = "watch it; if a throttle holds it back, execute its plan again with \
-                      --additional and a higher --throttle";
+        let advice = "watch it; if a throttle slows it down, execute its plan again with --additional and \
+            a higher --throttle";
         return vec![Check::Reassignment.found(Severity::Note, problem).step(advice, [list])];
     }
     let topics = Vec::from_iter(facts.topics.keys().filter(|topic| is_throttled(facts, topic)));

@@ -21,8 +21,8 @@ fn near_limit(partitions: usize, commands: &Commands) -> Option<Finding> {
             format!("the cluster has {partitions} of at most {MAX_CLUSTER_PARTITIONS} partitions");
         let excess = partitions + 1 - WARNING_PARTITIONS;
         let advice = format!(
-            "delete unused topics with at least {} in all, by `millrace topics --delete --topic \
-             REGEX`; these list all topics, and those that groups read",
+            "delete unused topics with at least {} in all, by `millrace topics --delete \
+             --topic REGEX`; these commands list all topics, and the topics that groups read",
             counted(excess, "partition")
         );
         let lists =

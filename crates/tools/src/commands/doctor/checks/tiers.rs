@@ -70,7 +70,7 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
             Check::StoreWrong,
             "is not this cluster's",
             "correct millrace.remote.url and the region or endpoint there, and restart; or \
-             create the bucket, or mount the folder",
+             create the bucket, or mount the directory",
         ),
         TierProblem::Denied => (
             Check::StoreDenied,
@@ -98,8 +98,8 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
     let mut finding = check.found(Severity::critical_if(is_critical), problem);
     if is_used {
         finding = finding.effect(&format!(
-            "for {} s, uploads or reads of tiered records have failed; producers and readers of \
-             local records go on",
+            "for {} s, uploads or reads of tiered records have failed; producers and readers \
+             of local records are not affected",
             longest.since_ms / 1_000
         ));
     }
@@ -116,10 +116,10 @@ fn not_owned(facts: &Facts, commands: &Commands, reported: &Reported<'_>) -> Fin
     let problem = format!("this cluster does not own its store: {cause}");
     let mut finding = Check::StoreNotOwned
         .found(Severity::critical_if(is_used), problem)
-        .effect("new records stay on the disks, and records in the store may be unreadable");
+        .effect("new records stay on the disks, and records in the object store may be unreadable");
     finding.effects.extend(filling_disks(facts));
     let advice = "if this cluster replaces the original, or has begun to, stop the producers of tiered \
-                  topics and take the store over. A clone for a test must not do that";
+        topics and take over the object store. A clone for a test must not do that";
     finding.step(advice, [commands.line("tier adopt", "")])
 }
 
@@ -135,9 +135,9 @@ fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
         .found(Severity::Critical, problem)
         .effect("consumers stop at those records, unless a broker still has them on its disk")
         .step(
-            "restore the objects from the bucket's versions; the brokers' logs name them. Remove \
-             any lifecycle rule that deletes or archives objects. If you have changed to another \
-             store, copy the old one's objects again",
+            "restore the objects from the bucket's versions; the brokers' logs name them. \
+             Remove any lifecycle rule that deletes or archives objects. If you have changed \
+             to another object store, copy the objects from the old one again",
             [],
         )
         .step(

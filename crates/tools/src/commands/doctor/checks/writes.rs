@@ -10,7 +10,11 @@ use crate::commands::doctor::wording::{Commands, counted, named};
 
 /// Each replication factor, the one topic that needs it, and what fails if it is too high.
 const FACTORS: [(&str, Option<&str>, &str); 3] = [
-    (keys::DEFAULT_FACTOR, None, "a topic cannot be created unless it names a lower factor"),
+    (
+        keys::DEFAULT_FACTOR,
+        None,
+        "a topic cannot be created unless it specifies a lower replication factor",
+    ),
     (keys::OFFSETS_FACTOR, Some(GROUP_OFFSETS), "no consumer can join a group or commit"),
     (keys::TRANSACTIONS_FACTOR, Some(TRANSACTION_STATE), "no transactional producer can write"),
 ];
@@ -122,8 +126,8 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 
 /// Reports what `--probe` could not do.
 pub fn probe(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let advice = "mend the other findings first; without any, check that the brokers reach each other \
-                  at their advertised.listeners, read their logs, and try again";
+    let advice = "fix the other findings first; if there are none, check that the brokers reach each other \
+        at their advertised.listeners, read their logs, and try again";
     let failures = facts.probe.failures.iter().map(|problem| {
         Check::Probe
             .found(Severity::Critical, problem.clone())

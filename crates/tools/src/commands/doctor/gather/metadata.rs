@@ -31,14 +31,15 @@ const MANY_TOPICS: usize = 50_000;
 /// Fills in what `source` knows of the whole cluster.
 pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     if survey.restraint.skips_partitions {
-        let reason = "this was a quick check; a plain millrace doctor has them";
+        let reason = "this was a quick check; a plain millrace doctor checks them";
         survey.skip(Subject { name: "partitions, groups", ..PARTITIONS }, reason.to_owned());
     } else {
         let report = facts.brokers.get(&source).and_then(|broker| broker.report.as_ref());
         let topics = report.map_or(0, |report| report.topic_count as usize);
         if survey.restraint.announces_long_work && topics > MANY_TOPICS {
             eprintln!(
-                "Checking {topics} topics can take minutes; --skip-partitions answers at once."
+                "Checking {topics} topics can take minutes; --skip-partitions returns \
+                 immediately."
             );
         }
         add_topics(survey, source, facts).await;
