@@ -301,6 +301,18 @@ fn records_that_are_not_there_are_deleted_at_once() {
 }
 
 #[test]
+fn a_new_cluster_says_that_it_waits_for_all_controllers() {
+    let voter_ports = [(); 3].map(|()| ports::free());
+    let mut nodes = [1, 2].map(|id| Node::launch(id, &voter_ports, ""));
+    nodes[0].wait_logged("a new cluster waits for all of its initial controllers");
+    let errors = nodes[0].wait_health(1).errors;
+    assert!(errors.contains("a new cluster needs all of its initial controllers"), "{errors}");
+
+    let _third = Node::launch(3, &voter_ports, "");
+    nodes[0].wait_health(0);
+}
+
+#[test]
 fn a_node_without_a_majority_of_the_controllers_says_so() {
     const NO_MAJORITY: &str = "no majority of the controllers answers";
     const SILENCE: &str = "millrace_controller_silence_seconds";

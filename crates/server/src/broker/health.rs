@@ -22,6 +22,12 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// leaves most of the thread to the reconciler.
 const CATCH_UP_INTERVAL_PER_REPLICA: Duration = Duration::from_micros(1);
 
+const NO_MAJORITY: &str = "no majority of the controllers answers";
+
+/// A node without metadata is of a new cluster, or has a new disk.
+const NO_CLUSTER: &str = "it waits for the controllers: a new cluster needs all of its initial \
+                          controllers, and an existing cluster needs a majority";
+
 const NOT_JOINED: &str = "it has not joined its cluster yet";
 
 /// Reports on a node.
@@ -35,7 +41,8 @@ pub struct NodeHealth {
 impl Health for NodeHealth {
     fn ready(&self) -> Result<Vec<String>, String> {
         if !self.node.quorum.has_controller() {
-            return Err("no majority of the controllers answers".to_owned());
+            let is_in_cluster = self.node.image().cluster_id().is_some();
+            return Err(if is_in_cluster { NO_MAJORITY } else { NO_CLUSTER }.to_owned());
         }
         if !*self.serving.borrow() {
             return Err(NOT_JOINED.to_owned());
