@@ -173,7 +173,7 @@ fn dev(_: &mut Bench) {
     };
     terminal.instead = vec![("9092", port_for_dev().to_string())];
     let words = "bin/millrace-run dev --port 9092 --data data --fresh";
-    let cluster = terminal.start(words, "Ctrl-C ends the cluster");
+    let cluster = terminal.start(words, "To stop the cluster");
     let mut cluster = EndedWell(cluster);
     assert!(cluster.0.output().contains("bootstrap.servers=localhost:"));
     topics(&terminal, "--partitions 3 --replication-factor 2");

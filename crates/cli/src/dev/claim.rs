@@ -29,15 +29,15 @@ impl Claim {
         check_name(&directory)?;
         if let Some(path) = foreign_path(&directory) {
             return Err(Failure::new(format!(
-                "{} was not made by millrace dev, which would replace it; name another folder \
+                "{} was not created by millrace dev, which would replace it; name another folder \
                  with --data",
                 path.display()
             )));
         }
         let lock = folder::lock(&directory.join(LOCK_FILE))?.ok_or_else(|| {
             Failure::new(format!(
-                "millrace dev runs already with the data in {}; end it with Ctrl-C, or start a \
-                 second cluster with another --data and --port",
+                "millrace dev runs already with the data in {}; stop it with `millrace dev stop`, \
+                 or start a second cluster with another --data and --port",
                 directory.display()
             ))
         })?;

@@ -143,7 +143,7 @@ async fn ask(cluster: &Cluster, broker: &BrokerFolder, request: Request) -> Resu
     if file.exists() {
         broker.remove_request(request);
         return Err(Failure::new(
-            "millrace dev does not answer; look in its terminal whether it is suspended or has ended",
+            "millrace dev does not respond; check in its terminal whether it is suspended or has exited",
         ));
     }
     Ok(())

@@ -167,7 +167,7 @@ impl BrokerFolder {
         let what = match self.is_running() {
             true if logged.contains(READY) => return Ok(()),
             true => "is not ready",
-            false => "ended",
+            false => "exited",
         };
         let last = logged.lines().last().unwrap_or_default();
         let output = self.output();

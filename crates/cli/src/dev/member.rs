@@ -43,7 +43,7 @@ pub fn join(
         let thread = std::thread::Builder::new().name("dev-watch".to_owned());
         thread.spawn(move || end_with_dev(dev_lock, &broker))?;
     } else if needs_dev {
-        return Err(Failure::new("millrace dev has ended, so its broker does not start"));
+        return Err(Failure::new("millrace dev has exited, so its broker does not start"));
     }
     Ok(Some(membership))
 }
@@ -72,7 +72,7 @@ fn end_with_dev(dev_lock: File, broker: &BrokerFolder) {
     }
     // The next `dev` needs the lock.
     drop(dev_lock);
-    tracing::info!("millrace dev has ended, so its broker stops");
+    tracing::info!("millrace dev has exited, so its broker stops");
     // A process may always signal itself.
     let _ = kill_process(getpid(), Signal::TERM);
     std::thread::sleep(STOP_LIMIT);

@@ -79,7 +79,7 @@ impl Supervisor {
             if self.brokers.iter().all(|broker| matches!(broker.state, State::Down))
                 && !wait_until(LOCK_LIMIT, is_any_back).await
             {
-                return Err(Failure::new("every broker has ended"));
+                return Err(Failure::new("every broker has exited"));
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
@@ -160,7 +160,7 @@ impl Broker {
             },
             State::Adopted if !self.folder.is_running() => String::new(),
             State::Killed | State::Down if self.folder.is_running() => {
-                println!("broker {id} was started by hand; it ends with this cluster");
+                println!("broker {id} was started by hand; it stops with this cluster");
                 self.state = State::Adopted;
                 return;
             }
@@ -168,7 +168,7 @@ impl Broker {
         };
         self.folder.remove_stale_pid();
         self.state = State::Down;
-        println!("broker {id} ended{how}; `millrace dev revive {id}` starts it again");
+        println!("broker {id} exited{how}; `millrace dev revive {id}` starts it again");
     }
 
     async fn serve_requests(&mut self, binary: &Path) {

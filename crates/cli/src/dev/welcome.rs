@@ -43,7 +43,7 @@ pub fn print(cluster: &Cluster) {
     }
     println!();
     crate::development_build::mention();
-    println!("Ctrl-C ends the cluster, as does `millrace dev stop`. The data is kept.");
+    println!("To stop the cluster, press Ctrl-C or run `millrace dev stop`. The data is kept.");
 }
 
 fn print_gateway_commands(cluster: &Cluster) {

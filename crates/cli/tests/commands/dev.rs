@@ -55,7 +55,7 @@ impl User {
         // These variables, left over from another set-up, must not reach the brokers.
         let dev = "env KAFKA_NODE_ID=7 KAFKA_LOG_DIRS=other millrace dev";
         let line = format!("{dev} --data 'my data' --port {} {options}", self.port);
-        self.start(&line, "dev.log", "Ctrl-C ends the cluster")
+        self.start(&line, "dev.log", "To stop the cluster")
     }
 
     fn start_by_hand(&self, id: u16) -> Process {
@@ -259,9 +259,9 @@ fn the_users_own_files_are_not_taken_for_a_cluster() {
     let user = User::new();
     let fresh = |data: &str| format!("millrace dev --data {data} --port {} --fresh", user.port);
     user.check("mkdir -p lab/broker-1 && echo kept >lab/broker-1/server.properties", 0, "");
-    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check(&fresh("lab"), 1, "broker-1 was not created by millrace dev");
     user.check("millrace random-uuid >lab/cluster-id", 0, "");
-    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check(&fresh("lab"), 1, "broker-1 was not created by millrace dev");
     user.check("cat lab/broker-1/server.properties", 0, "kept");
     user.check(&fresh("lab,2"), 1, "has a comma");
 }
