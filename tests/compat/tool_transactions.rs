@@ -39,7 +39,7 @@ fn transactions(bench: &mut Bench) {
         TOOL,
         &[
             "list",
-            // Kafka applies this filter to ended transactions too (docs/reference/commands.md).
+            // Kafka applies this filter to ended transactions too (docs/reference/differences.md).
             "list --duration-filter 0 --transactional-id-pattern open",
             "list --duration-filter 3600000 --transactional-id-pattern open",
             "list --transactional-id-pattern .*d.*e",

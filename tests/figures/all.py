@@ -1,4 +1,4 @@
-"""Measures the figures of docs/performance.md, Millrace's and stock Kafka's in turn, and prints them as Markdown:
+"""Measures the figures of docs/reference/measurements.md, Millrace's and stock Kafka's in turn, and prints them as Markdown:
 
     tests/run figures all [PART ...] --rounds 3 --out FOLDER
 

@@ -35,7 +35,7 @@ import org.apache.kafka.server.authorizer.AuthorizationResult;
  * paragraph has rules, and then one letter for each question: y is allowed, n is denied, and d is
  * allowed only with allow.everyone.if.no.acl.found.
  *
- * No question has a name such as "*a": Kafka skips the wildcard for it (see docs/differences.md).
+ * No question has a name such as "*a": Kafka skips the wildcard for it (see docs/reference/differences.md).
  */
 public class RecordVerdicts {
     static final Random RANDOM = new Random(1);
