@@ -8,14 +8,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} does not answer Prometheus.'
-          action: 'Start the node. If it runs, check millrace.http.listener, millrace.http.token and the network.'
+          action: 'Start the node. If it is running, check millrace.http.listener, millrace.http.token and the network.'
       - alert: MillraceBrokerFenced
         expr: max by (cluster) (millrace_fenced_brokers) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} brokers are fenced.'
-          action: '`millrace doctor` names them. Start them, or remove a lost one with `millrace broker drain ID`.'
+          action: '`millrace doctor` lists the brokers. Start them, or remove a lost broker with `millrace broker drain ID`.'
       - alert: MillraceBrokersFlapping
         expr: max by (cluster) (increase(millrace_lost_brokers_total[15m])) > 3
         labels: {severity: warning}
@@ -28,26 +28,26 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} partitions have no leader, so clients cannot use them.'
-          action: 'Start a broker that holds them; `millrace doctor` names it.'
+          action: 'Start a broker that has a replica of these partitions. `millrace doctor` shows which broker.'
       - alert: MillracePartitionsUnderMinIsr
         expr: sum by (cluster) (millrace_under_min_isr_partitions) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} partitions refuse producers with acks=all.'
-          action: 'Bring back their replicas; `millrace doctor` says which are missing and why.'
+          action: 'Bring the replicas back in sync. `millrace doctor` shows which replicas are missing and why.'
       - alert: MillracePartitionsUnderReplicated
         expr: sum by (cluster) (millrace_under_replicated_partitions) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} partitions lack a replica.'
-          action: '`millrace doctor` says which broker is down or behind. Restart no other broker meanwhile.'
+          summary: '{{ $value }} partitions are under-replicated.'
+          action: '`millrace doctor` shows which broker is down or lagging. Do not restart another broker until this is fixed.'
       - alert: MillraceUncleanElection
         expr: max by (cluster) (increase(millrace_leader_elections_total{kind="unclean"}[30m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: 'A replica that may lack acknowledged records became a leader.'
+          summary: 'An unclean leader election took place, so acknowledged records may be lost.'
           action: 'Tell the owners of the topic, and check unclean.leader.election.enable.'
       - alert: MillraceThreadsBusy
         expr: rate(millrace_thread_busy_seconds_total[5m]) / millrace_threads > 0.8
@@ -55,7 +55,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The {{ $labels.pool }} threads of {{ $labels.instance }} are over 80 % busy.'
-          action: 'Even out the load with `millrace rebalance`, or add cores or brokers.'
+          action: 'Balance the load with `millrace rebalance`, or add cores or brokers.'
       - alert: MillraceMemoryBudgetShort
         # The coordinators of a lost broker move to the others, so they need more room.
         expr: >-
@@ -64,14 +64,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Clients hold most of the budget {{ $labels.budget }} of {{ $labels.instance }}.'
-          action: '`millrace doctor` says what holds it. Stop that client, or give the node more memory.'
+          summary: 'Clients use most of the memory budget {{ $labels.budget }} on {{ $labels.instance }}.'
+          action: '`millrace doctor` shows what uses the budget. Stop the responsible client, or give the node more memory.'
       - alert: MillraceFileBudgetShort
         expr: millrace_budget_used_files{budget!="answer_files"} / millrace_budget_limit_files > 0.7
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Connections take over 70 % of the budget {{ $labels.budget }} of {{ $labels.instance }}.'
+          summary: 'Connections use more than 70 % of the file budget {{ $labels.budget }} on {{ $labels.instance }}.'
           action: 'Find the client that leaks connections, or raise the limit of open files.'
 
   - name: millrace-quorum
@@ -88,15 +88,15 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} reaches no majority of the controllers, so leaders cannot change.'
-          action: 'Its log names the silent controllers. Start them, or repair the network.'
+          summary: '{{ $labels.instance }} cannot reach a majority of the controllers, so leaders cannot change.'
+          action: 'The node''s log lists the unreachable controllers. Start them, or fix the network.'
       - alert: MillraceVoterMissing
         expr: count by (cluster) (millrace_quorum_state{state=~"leader|follower"}) < max by (cluster) (millrace_quorum_voters)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'Only {{ $value }} voters take part in the quorum.'
-          action: 'Find the missing one with `millrace quorum describe --replication`, and start or replace it.'
+          action: 'Find the missing voter with `millrace quorum describe --replication`, and start or replace it.'
       - alert: MillraceQuorumUnstable
         expr: max by (cluster) (changes(millrace_quorum_epoch[15m])) > 5
         labels: {severity: warning}
@@ -108,8 +108,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} does not catch up with the metadata.'
-          action: 'Read its log, and check the disk under its metadata.log.dir.'
+          summary: '{{ $labels.instance }} is not catching up with the cluster metadata.'
+          action: 'Check the node''s log, and the disk of its metadata.log.dir.'
 
   - name: millrace-disks
     rules:
@@ -124,35 +124,35 @@ groups:
         expr: millrace_log_directories_full > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses records for lack of space.'
-          action: 'Free space, or lower retention.ms or retention.bytes. The broker then goes on by itself.'
+          summary: '{{ $labels.instance }} refuses records because a disk is full.'
+          action: 'Free space, or lower retention.ms or retention.bytes. The broker then resumes automatically.'
       - alert: MillraceDiskSlow
         expr: millrace_log_directories_slow > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: 'A disk of {{ $labels.instance }} syncs slowly, so other brokers lead.'
+          summary: 'A disk of {{ $labels.instance }} syncs slowly, so leadership has moved to other brokers.'
           action: 'Check the disk; millrace_log_sync_seconds shows which one.'
       - alert: MillraceDiskFailed
         expr: millrace_log_directory_offline > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.directory }} on {{ $labels.instance }} has failed.'
-          action: 'Replace the disk and restart the broker. It copies its replicas again.'
+          action: 'Replace the disk and restart the broker. The broker then copies its replicas again.'
       - alert: MillraceReplicasDamaged
         expr: millrace_damaged_replicas > 0
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} replicas on {{ $labels.instance }} are damaged and not repaired.'
-          action: 'Its log names them. Bring their other replicas in sync, and replace the disk.'
+          action: 'The broker''s log lists the partitions. Bring their other replicas in sync, and replace the disk.'
       - alert: MillraceCompactionStopped
         expr: millrace_uncleanable_replicas > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and grow.'
-          action: 'Search its log for "cannot compact a log", remove the cause, and restart it.'
+          summary: '{{ $value }} logs on {{ $labels.instance }} cannot be compacted, so they keep growing.'
+          action: 'Search the broker''s log for "cannot compact a log", fix the cause, and restart the broker.'
 
   - name: millrace-tiers
     rules:
@@ -161,8 +161,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} cannot use its store, so old records are unreadable or disks fill.'
-          action: '`millrace doctor` says whether the bucket is wrong, a right is missing, or the store is down.'
+          summary: '{{ $labels.instance }} cannot use its object store, so old records are unreadable or disks fill up.'
+          action: '`millrace doctor` shows whether the bucket is wrong, a permission is missing, or the object store is down.'
       - alert: MillraceUploadsBehind
         expr: >-
           (millrace_tier_copy_lag_seconds > 900
@@ -171,14 +171,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'The uploads of {{ $labels.instance }} stand still or fall behind, so disks fill.'
-          action: 'Check the network to the store, and raise remote.log.manager.copy.max.bytes.per.second and the copier threads.'
+          summary: 'Uploads from {{ $labels.instance }} to the object store have stalled or are falling behind, so disks fill up.'
+          action: 'Check the network to the object store, and raise remote.log.manager.copy.max.bytes.per.second and the copier threads.'
       - alert: MillraceTierDamaged
         expr: millrace_tier_unreadable_objects > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has found {{ $value }} objects missing or damaged.'
-          action: '`millrace doctor` names them. Restore them from the bucket''s versions, and remove lifecycle rules.'
+          summary: '{{ $labels.instance }} has found {{ $value }} missing or damaged objects in the object store.'
+          action: '`millrace doctor` lists the objects. Restore them from the bucket''s earlier object versions, and remove lifecycle rules.'
 
   - name: millrace-security
     rules:
@@ -187,7 +187,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'An erasure has been open for over six hours, so some copies of its records remain.'
-          action: '`millrace doctor` names it, and `millrace erase --status ID` says what it waits for.'
+          action: '`millrace doctor` shows the id of the erasure, and `millrace erase --status ID` shows what it is waiting for.'
       - alert: MillraceCertificateExpiring
         expr: millrace_certificate_remaining_seconds < 30 * 86400
         labels: {severity: warning}
@@ -205,8 +205,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refused the new stores of {{ $labels.listener }}.'
-          action: 'Correct them before the node restarts; its log has the reason.'
+          summary: '{{ $labels.instance }} refused the new key store or trust store of {{ $labels.listener }}.'
+          action: 'Fix the files before the node restarts. The node''s log gives the reason.'
       - alert: MillraceLoginsFailing
         expr: rate(millrace_authentication_failures_total[5m]) > 1
         for: 10m
@@ -226,7 +226,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}, and the lag grows.'
+          summary: 'Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}, and the lag is growing.'
           action: 'Find slow members with `millrace groups --describe --group NAME`, or add members.'
       - alert: MillraceGroupStalled
         expr: >-
@@ -235,8 +235,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Group {{ $labels.group }} commits nothing in {{ $value }} partitions of {{ $labels.topic }}, though records wait.'
-          action: 'Check that its consumers run and no transaction holds them back. Delete the group if it is unused.'
+          summary: 'Group {{ $labels.group }} is not committing offsets in {{ $value }} partitions of {{ $labels.topic }}, although records are waiting.'
+          action: 'Check that the group''s consumers are running and that no open transaction blocks them. Delete the group if it is unused.'
       - record: group_topic:millrace_share_lag_records:sum
         expr: sum by (cluster, group, topic) (max by (cluster, group, topic, partition) (millrace_share_lag_records))
       - alert: MillraceQueueFallingBehind
@@ -246,8 +246,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Queue {{ $labels.group }} has {{ $value }} unfinished records in {{ $labels.topic }}, and they grow.'
-          action: 'Add workers before retention deletes the records. A group NAME.redrive counts the dead letters of NAME.'
+          summary: 'Queue {{ $labels.group }} has {{ $value }} unfinished records in {{ $labels.topic }}, and the number is growing.'
+          action: 'Add workers before retention deletes the records. For a group NAME.redrive, the number counts the dead letters of the queue NAME.'
       - alert: MillraceDeadLettersStuck
         expr: >-
           sum by (cluster) (millrace_share_pending_dead_letters) > 0
@@ -255,21 +255,21 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} records wait for their dead letters, and none is written.'
-          action: '`millrace doctor` names the queue and what its dead-letter topic lacks.'
+          summary: '{{ $value }} records are waiting to be written to a dead-letter topic, and none has been written.'
+          action: '`millrace doctor` shows the queue, and what is wrong with its dead-letter topic.'
       - alert: MillraceGroupsRebalancing
         expr: sum by (cluster, instance) (millrace_groups{state=~".*rebalance|assigning|reconciling"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Groups on {{ $labels.instance }} rebalance without end.'
-          action: '`millrace doctor` names them. Look for members that restart or exceed max.poll.interval.ms.'
+          summary: 'Groups on {{ $labels.instance }} keep rebalancing.'
+          action: '`millrace doctor` lists the groups. Look for members that restart or exceed max.poll.interval.ms.'
       - alert: MillraceGroupLagNotShown
         expr: millrace_left_out{of=~"group_lags|share_lags"} > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} leaves out {{ $value }} lags, which no alert watches.'
+          summary: '{{ $labels.instance }} omits {{ $value }} lag series from its metrics, so no alert covers them.'
           action: 'Raise millrace.metrics.group.lags. A secured node also needs millrace.http.token.'
       - alert: MillraceCoordinatorUnavailable
         expr: millrace_coordinator_partitions{state!="active"} > 0
@@ -277,18 +277,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} partitions of the {{ $labels.coordinator }} coordinator on {{ $labels.instance }} are {{ $labels.state }}.'
-          action: 'Read its log, and restart it so that another broker takes over.'
+          action: 'Check the broker''s log, and restart the broker so that another broker takes over.'
       - alert: MillraceTransactionOpenTooLong
         expr: millrace_oldest_open_transaction_seconds > 900
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'A transaction that {{ $labels.instance }} coordinates is open for over 15 minutes.'
-          action: '`millrace doctor` names it, and `millrace txn explain ID` says what ends it.'
+          summary: 'A transaction that {{ $labels.instance }} coordinates has been open for over 15 minutes.'
+          action: '`millrace doctor` shows the transactional id, and `millrace txn explain ID` shows how to end the transaction.'
       - alert: MillraceTransactionHanging
         expr: millrace_partitions_with_late_transactions > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Hanging transactions hold back consumers of {{ $value }} partitions on {{ $labels.instance }}.'
-          action: '`millrace doctor` names them, and `millrace txn explain TOPIC-PARTITION` says what ends them.'
+          summary: 'Hanging transactions block consumers of {{ $value }} partitions on {{ $labels.instance }}.'
+          action: '`millrace doctor` lists the partitions, and `millrace txn explain TOPIC-PARTITION` shows how to abort the transactions.'
