@@ -20,7 +20,7 @@ def a_topic_is_created_changed_and_deleted(tab: Tab, cluster: Cluster) -> None:
     tab.go("topics/audit/configuration")
     tab.click("Edit retention.ms")
     tab.fill({"New value": "3600000"})
-    tab.shows("1 hour", "can delete messages")
+    tab.shows("1 hour", "can permanently delete messages")
     tab.picture("edit-setting")
     tab.confirm("Save", "Saved retention.ms")
     tab.click("Reset cleanup.policy")

@@ -92,7 +92,7 @@ def a_shared_link_opens_with_the_rights_of_its_reader(admin: Tab, _: Cluster) ->
     for name in ("Produce", "Add partitions", "Empty", "Delete"):
         expect(tab.button(name)).to_be_disabled()
     tab.button("Produce").press("Enter")
-    tab.shows("You lack the right WRITE")
+    tab.shows("You lack the WRITE permission")
     for route in ("topics/shipments", "topics/orders/configuration", "groups/billing", "brokers/1", "quorum", "acls",
                   "moves", "quotas", "users", "topics/payments"):
         tab.go(route)
@@ -111,7 +111,7 @@ def a_shared_link_opens_with_the_rights_of_its_reader(admin: Tab, _: Cluster) ->
 
     tab.page.context.clear_cookies()
     tab.press("r")
-    tab.shows("Your session has ended")
+    tab.shows("Your session has expired")
     tab.log_in("reader")
     tab.titled("Topics")
     tab.click("Log out")

@@ -21,7 +21,7 @@ AMOUNTS = {
 UNCLEAR = {
     "retention.ms": {
         "6m": "minutes or months", "1 year": "no fixed length", "1,5 h": "comma", "1.5": "whole number", "": "whole number",
-        "0.5 ms": "not a whole number", "-2 days": "whole number", "1h 30": "whole number", "5 GiB": "no unit here",
+        "0.5 ms": "not a whole number", "-2 days": "whole number", "1h 30": "whole number", "5 GiB": "not a valid unit here",
         "9223372036854775808": "more than the limit"},
     "segment.bytes": {"1G": "by 1000 or by 1024", "100 Mb": "bits", "2 GiB": "limit of 2,147,483,647 bytes"},
 }
@@ -61,7 +61,7 @@ def the_transaction_that_holds_consumers_back_is_named_and_aborted(tab: Tab, clu
     younger = begin(cluster, MARKUP, 0, 1)
     tab.go("topics/ledger/partitions")
     tab.click("Empty")
-    tab.shows("In 2 partitions, the messages from an open transaction on stay")
+    tab.shows("In 2 partitions, messages from the start of an open transaction onward were not deleted")
     expect(tab.dialog.locator("tbody tr")).to_have_text(["Partition 0001"])
     tab.go("")
     tab.press("Control+k", *"transac", "Enter")
@@ -73,7 +73,7 @@ def the_transaction_that_holds_consumers_back_is_named_and_aborted(tab: Tab, clu
     pictures(tab, "transactions")
     tab.audit()
     tab.follow(MARKUP)
-    expect(tab.column(2)).to_have_text(["Behind an older transaction", "Holds consumers back"])
+    expect(tab.column(2)).to_have_text(["Blocked by an older transaction", "Holds consumers back"])
     tab.shows("The producer's commit or abort", "forceTerminateTransaction --transactionalId '<img")
     expect(tab.main.locator("img, script")).to_have_count(0)
     pictures(tab, "transaction")
@@ -82,7 +82,7 @@ def the_transaction_that_holds_consumers_back_is_named_and_aborted(tab: Tab, clu
     reader.log_in("reader")
     reader.shows("Hanging, or hidden from you", "No transactions")
     reader.rows.first.get_by_role("button").click()
-    reader.shows("stop at offset 1", "Ask again as a user", "abort --topic ledger --partition 0 --start-offset 1")
+    reader.shows("stop at offset 1", "Run the command again as a user", "abort --topic ledger --partition 0 --start-offset 1")
     pictures(reader, "transaction-advice")
     reader.go("transactions/payouts")
     reader.shows("Access denied")
@@ -91,7 +91,7 @@ def the_transaction_that_holds_consumers_back_is_named_and_aborted(tab: Tab, clu
     tab.dialog.get_by_role("textbox").fill(MARKUP)
     younger.commit_transaction(PATIENCE_S)
     tab.click("Abort")
-    tab.shows("The transaction has ended since")
+    tab.shows("The transaction has already ended")
     tab.go("transactions/payouts")
     tab.click("Abort")
     tab.fill({"Type “payouts” to confirm": "payouts"})

@@ -132,7 +132,7 @@ def produce_warns_before_text_goes_into_a_topic_with_a_subject(first: Tab, clust
 
     first.go("topics/memos")
     first.click("Produce")
-    first.shows("writes without a schema")
+    first.shows("writes messages without a schema")
     expect(first.field("Value schema")).to_be_hidden()
     first.press("Escape")
     message = {"topic": "memos", "value": '{"cents": 1}', "value_subject": "memos-value"}

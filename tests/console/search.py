@@ -183,7 +183,7 @@ def a_message_is_sent_again_with_its_bytes_and_the_rights_of_the_person(tab: Tab
     reader.titled("Overview")
     send_again(reader, "orders?message=0-0", {})
     reader.click("Send again")
-    reader.shows("You lack the right WRITE on the topic orders")
+    reader.shows("You lack the WRITE permission on the topic orders")
 
 
 CASES = [queries_find_words_fields_and_pasted_json, chosen_fields_are_columns_and_stay_in_the_link,

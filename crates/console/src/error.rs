@@ -105,12 +105,12 @@ impl From<&ClientError> for Error {
         let kind = match error {
             // The client's own words name a property that the person does not have.
             ClientError::Login { .. } => {
-                return Kind::Login.because("The broker refuses this name, password or token.");
+                return Kind::Login.because("The broker rejected this name, password or token.");
             }
             ClientError::Broker { code: ErrorCode::RequestTimedOut, .. } => {
                 return Kind::Unavailable.because(
-                    "The brokers could not finish this in time, as when replicas or a majority of the \
-                     controllers are down; the overview names the cause.",
+                    "The request timed out. Replicas or a majority of the controllers may be down; \
+                     the overview page shows the cause.",
                 );
             }
             ClientError::Timeout { .. } => Kind::Timeout,
@@ -142,6 +142,7 @@ impl From<&ClientError> for Error {
 
 fn denied(resource: &str) -> Error {
     Kind::Denied.because(format!(
-        "You lack a permission on this {resource}; `millrace security check` names the rule."
+        "You lack a permission on this {resource}; `millrace security check` shows which rule \
+         applies."
     ))
 }

@@ -124,7 +124,7 @@ fn renew(
     verdicts.expire(began);
     let mut users = verdicts.users.lock();
     if users.len() >= MAX_SESSIONS && !users.contains_key(&name) {
-        return Err(Kind::Busy.because("The console checks the health for too many users."));
+        return Err(Kind::Busy.because("The console is running health checks for too many users."));
     }
     let user = users.entry(name.clone()).or_default();
     if user.is_examining() {

@@ -38,9 +38,8 @@ impl Params {
     pub async fn receive(body: Body, max_bytes: usize, known: &str) -> Result<Params> {
         match timeout(READ_TIMEOUT, to_bytes(body, max_bytes)).await {
             Ok(Ok(bytes)) => Params::of_body(&bytes, known),
-            Ok(Err(_)) => {
-                Err(Kind::TooLarge.because(format!("A body may have {max_bytes} bytes.")))
-            }
+            Ok(Err(_)) => Err(Kind::TooLarge
+                .because(format!("The request body is limited to {max_bytes} bytes."))),
             Err(_) => Err(Kind::Invalid.because("The body did not arrive in time.")),
         }
     }

@@ -30,7 +30,8 @@ pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value>
     let (groups, topics) = state.history.lock().names(subject);
     let (groups, topics) = match subject {
         Subject::Cluster | Subject::Broker(_) if !has_cluster => {
-            return Err(Kind::Denied.because("The charts of the cluster need Describe on it."));
+            return Err(Kind::Denied
+                .because("The cluster's charts require the Describe permission on the cluster."));
         }
         Subject::Broker(_) => (groups, topics),
         Subject::Cluster => {

@@ -59,7 +59,8 @@ pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
     }
     let topic = ordinary_topic(&client, params.text("topic")?).await?;
     if topic.id.to_string() != params.text("id")? {
-        return Err(Kind::Conflict.because("The topic has been made anew since; preview again."));
+        return Err(Kind::Conflict
+            .because("The topic was deleted and created again after the preview; preview again."));
     }
     let mut by_leader = BTreeMap::<Option<BrokerId>, Vec<(i32, Offset)>>::new();
     for (&index, &end) in &ends {

@@ -143,7 +143,7 @@ async fn encode(
     if state.registry.is_external() {
         return Err(Kind::Invalid.because(
             "The console cannot write with a schema, because millrace.console.schema.registry.url \
-             names another registry, in which the ids mean other schemas.",
+             points to another registry, in which the ids mean other schemas.",
         ));
     }
     let Some(json) = bytes(params, name, false)? else { return Ok(None) };
@@ -188,7 +188,7 @@ pub(super) async fn write(
     let written = written.map_err(|error| match Error::from(&*error) {
         // A person who may write no topic is refused a producer id, as if for a right on the cluster.
         Error { kind: Kind::Denied, .. } => Kind::Denied.because(format!(
-            "You lack the right WRITE on the topic {}; ask an administrator for an ACL.",
+            "You lack the WRITE permission on the topic {}; ask an administrator for an ACL.",
             topic.name
         )),
         error => error,

@@ -144,7 +144,9 @@ async fn read_notes(client: &ClusterClient, mirror: &str, limit: Duration) -> Re
         if listed
             .is_none_or(|listed| listed.topic_authorized_operations & Operation::Read.bit() == 0)
         {
-            let why = format!("You lack Read on the topic {topic}, or that topic does not exist.");
+            let why = format!(
+                "You lack the Read permission on the topic {topic}, or that topic does not exist."
+            );
             return Err(Kind::Denied.because(why));
         }
         let mut notes = Notes::new(mirror);

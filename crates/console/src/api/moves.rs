@@ -54,7 +54,7 @@ pub async fn cancel(Call { client, params, .. }: Call) -> Result<Value> {
     let key = (params.text("topic")?.to_owned(), params.number("partition")?);
     match client.alter_reassignments(&[(&key, None)], true).await?.remove(&key) {
         Some(Err(error)) if error.code() == Some(ErrorCode::NoReassignmentInProgress) => {
-            Err(Kind::Conflict.because("The move has ended already; nothing was changed."))
+            Err(Kind::Conflict.because("The move has already finished; nothing was changed."))
         }
         Some(Err(error)) => Err(error.into()),
         _ => {

@@ -80,7 +80,7 @@ async fn resting_layout(
 ) -> Result<Layout> {
     if keys.len() > MAX_REASSIGNED_PARTITIONS {
         return Err(Kind::TooLarge.because(format!(
-            "The console moves at most {MAX_REASSIGNED_PARTITIONS} partitions at once; use \
+            "The console moves at most {MAX_REASSIGNED_PARTITIONS} partitions at a time; use \
              `millrace reassign-partitions`."
         )));
     }
@@ -92,7 +92,7 @@ async fn resting_layout(
         }
         if active.contains_key(key) {
             return Err(Kind::Conflict.because(format!(
-                "The partition {topic}-{index} is moving already; wait for that move, or cancel it."
+                "The partition {topic}-{index} is already moving; wait for that move, or cancel it."
             )));
         }
     }

@@ -42,7 +42,7 @@ pub async fn resend(Call { state, client, params, .. }: Call) -> Result<Value> {
             "The broker is still loading the message from the object store; try again in a \
              moment."
         } else {
-            "A quota holds the message back; try again in a moment."
+            "A quota is throttling this request; try again in a moment."
         };
         return Err(Kind::Busy.because(why));
     }
@@ -77,7 +77,8 @@ fn find(runs: &[Bytes], offset: Offset) -> Result<(ProducerRecord, Compression)>
 fn copy(record: &Record<'_>) -> Result<ProducerRecord> {
     if record.size > MAX_RESENT_BYTES || record.headers().count() > MAX_READ_HEADERS {
         return Err(Kind::TooLarge.because(format!(
-            "The console sends at most {MAX_RESENT_BYTES} bytes and {MAX_READ_HEADERS} headers again."
+            "The console can resend at most {MAX_RESENT_BYTES} bytes and {MAX_READ_HEADERS} \
+             headers."
         )));
     }
     let mut headers = Vec::new();

@@ -76,7 +76,8 @@ pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
     for item in items {
         let key = (item.text("topic")?.to_owned(), item.number("partition")?);
         if item.optional_number("current")? != commits.get(&key).map(|commit| commit.offset) {
-            return Err(Kind::Conflict.because("The group has committed since; preview again."));
+            return Err(Kind::Conflict
+                .because("The group has committed offsets after the preview; preview again."));
         }
         let target @ 0.. = item.number::<i64>("target")? else {
             return Err(invalid("target", "must be 0 or more"));

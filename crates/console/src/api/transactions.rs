@@ -84,7 +84,9 @@ pub async fn abort(Call { client, params, .. }: Call) -> Result<Value> {
     let started = Some(Timestamp(params.number("started")?));
     let transaction = find(&client, id).await?;
     if transaction.state != ONGOING || transaction.started != started {
-        return Err(Kind::Conflict.because("The transaction has ended since; nothing was changed."));
+        return Err(
+            Kind::Conflict.because("The transaction has already ended; nothing was changed.")
+        );
     }
     client.fence_producer(id).await?;
     once_shown(|| async {

@@ -41,6 +41,7 @@ pub fn check_origin(headers: &HeaderMap) -> Result<()> {
         return Ok(());
     }
     Err(Kind::Guard.because(
-        "The API takes requests only from the console's own origin, with the header X-Millrace-Console.",
+        "The API accepts requests only from the console's own origin, with the header \
+         X-Millrace-Console.",
     ))
 }

@@ -148,9 +148,9 @@ impl Visitor {
         log_limited!(warn, session.principal, principal = session.principal.as_str(),
             address = %self.peer, acl, "the console refuses a user who could bypass an ACL by host");
         Err(Kind::Guard.because(
-            "An ACL by host limits your permissions, and brokers would see the console's \
-             address instead of yours; use a Kafka client or another login. The broker's log \
-             names the ACL.",
+            "A host-based ACL limits your permissions, and brokers would see the console's address \
+             instead of yours; use a Kafka client or another login. The broker's log shows the \
+             ACL.",
         ))
     }
 
@@ -165,7 +165,7 @@ impl Visitor {
         let upstream = &self.layer.logins.upstream;
         let mechanism = params.word("mechanism", Mechanism::parse)?;
         if !upstream.listener.mechanisms.contains(&mechanism) {
-            return Err(invalid("mechanism", "names none that this console offers"));
+            return Err(invalid("mechanism", "is not one that this console offers"));
         }
         let part = |name| match params.text(name)? {
             text if is_sasl_text(text) => Ok(text),

@@ -75,7 +75,7 @@ export async function tryGet(name, query = {}, signal = page.signal) {
     );
   } catch (error) {
     signal.throwIfAborted();
-    return error instanceof ApiError ? error : new ApiError("timeout", "No answer came in time.");
+    return error instanceof ApiError ? error : new ApiError("timeout", "The request timed out.");
   }
 }
 
@@ -106,6 +106,7 @@ async function request(target, options) {
   }
   if (response.ok && answer) return answer;
   if (response.status === 401 && target !== "login") dispatchEvent(new Event("session-end"));
-  const message = answer?.message ?? `The answer (HTTP ${response.status}) is not the console's.`;
+  const message =
+    answer?.message ?? `The response (HTTP ${response.status}) did not come from the console.`;
   throw new ApiError(answer?.error ?? "unavailable", message);
 }

@@ -118,7 +118,7 @@ addEventListener("reload", () => session.logged_in && draw(false));
 addEventListener("keydown", (event) => session.logged_in && onKey(event));
 addEventListener(
   "session-end",
-  () => session.logged_in && askForLogin("Your session has ended. Log in to go on."),
+  () => session.logged_in && askForLogin("Your session has expired. Log in to continue."),
 );
 setTimeout(keepFresh, REFRESH_MS);
 start();

@@ -98,7 +98,7 @@ export function alarm() {
   if (health.status === "unknown") return unknownBanner();
   if (worst?.severity !== "critical") return null;
   const more = others.length + health.more_findings;
-  const label = more ? `See this and ${plural(more, "more finding")}` : "See what helps";
+  const label = more ? `See this and ${plural(more, "more finding")}` : "See how to fix it";
   return banner("bad", h("p", "", h("strong", "", phrase(worst.problem)), " ", link(label, [""])));
 }
 
@@ -129,10 +129,11 @@ function noProblemBanner(seesCluster) {
     return say("good", "The cluster is healthy", "All checks of millrace doctor pass.");
   }
   if (!seesCluster && health.partitions) {
-    const text = "Their replicas are in sync. Your rights do not cover the disks and the quorum.";
+    const text =
+      "Their replicas are in sync. You do not have permission to check the disks and the quorum.";
     return say("good", "Your topics are healthy", text);
   }
-  return say("info", "No problem found", "Some checks could not be made.");
+  return say("info", "No problem found", "Some checks could not run.");
 }
 
 function unknownBanner() {
@@ -150,7 +151,7 @@ function findingLines({ check, problem, effects, steps }) {
     "finding",
     h("p", "", h("strong", "", phrase(problem)), " ", h("code", "muted", check)),
     effects.map((effect) => h("p", "", phrase(effect))),
-    steps.length > 0 && disclosure(`${check} ${steps[0]?.commands}`, "What helps", advice),
+    steps.length > 0 && disclosure(`${check} ${steps[0]?.commands}`, "What to do", advice),
   );
 }
 

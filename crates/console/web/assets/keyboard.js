@@ -88,5 +88,5 @@ export function openShortcuts() {
     line("Send a form", "Ctrl Enter"),
     SHORTCUTS.map(([key, meaning]) => line(meaning, key)),
   );
-  openDialog("Keyboard shortcuts", [list, check("Use shortcuts of single keys", enabled)], "wide");
+  openDialog("Keyboard shortcuts", [list, check("Use single-key shortcuts", enabled)], "wide");
 }

@@ -26,7 +26,7 @@ export async function loadSession() {
 export function refusal(resource, operation = "") {
   if (!session.allow_changes) return READ_ONLY;
   if (!resource || may(resource, operation)) return "";
-  return `You lack the right ${operation} here. Ask an administrator for an ACL.`;
+  return `You lack the ${operation} permission here. Ask an administrator for an ACL.`;
 }
 
 /**

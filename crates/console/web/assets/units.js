@@ -127,10 +127,12 @@ function isExact(measure, short, amount) {
 /** @param {Measure} measure @param {string} text */
 function sumOfTerms(measure, text) {
   if (text.includes(","))
-    throw new Error("A comma is unclear. Write a point for a fraction, and nothing for thousands.");
+    throw new Error("A comma is ambiguous. Use a point for decimals, and no thousands separator.");
   const terms = [...text.matchAll(TERM)];
   if (!text || terms.map(([term]) => term).join("") !== text)
-    throw new Error(`Write a whole number of ${measure.base}, or as in ${measure.examples}.`);
+    throw new Error(
+      `Write a whole number of ${measure.base}, or a value with a unit, such as ${measure.examples}.`,
+    );
   let sum = 0n;
   for (const [term, whole = "", fraction = "", name = ""] of terms) {
     const scale = 10n ** BigInt(fraction.length);
@@ -148,6 +150,6 @@ function unitSize({ units, unclear, examples }, name) {
   const doubt = unclear.find(([names]) => names.test(name));
   if (doubt) throw new Error(`“${name}” ${doubt[1]}.`);
   const unit = units.find(([names]) => names.test(name));
-  if (!unit) throw new Error(`“${name}” is no unit here. Write as in ${examples}.`);
+  if (!unit) throw new Error(`“${name}” is not a valid unit here. Examples: ${examples}.`);
   return unit[1];
 }

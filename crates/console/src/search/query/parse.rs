@@ -53,7 +53,7 @@ impl Query {
         let query = parser.any(0)?;
         if !parser.is_at_end() {
             return Err(
-                parser.mistake("this ) closes nothing; remove it, or put the text in quotes")
+                parser.mistake("this ) has no matching (; remove it, or put the text in quotes")
             );
         }
         Ok(Some(query))
@@ -85,8 +85,9 @@ impl<'a> Parser<'a> {
     fn new(subject: &'static str, text: &'a str) -> Parsed<Parser<'a>> {
         let parser = Parser { subject, text, rest: text.trim_start_matches('\u{feff}'), terms: 0 };
         match text.char_indices().nth(MAX_QUERY_CHARS) {
-            Some((at, _)) => Err(Parser { rest: &text[at..], ..parser }
-                .mistake(format!("the text passes {MAX_QUERY_CHARS} characters; shorten it"))),
+            Some((at, _)) => Err(Parser { rest: &text[at..], ..parser }.mistake(format!(
+                "the text is longer than {MAX_QUERY_CHARS} characters; shorten it"
+            ))),
             None => Ok(parser),
         }
     }
@@ -114,9 +115,9 @@ impl<'a> Parser<'a> {
         }
         let start = *self;
         if depth > MAX_QUERY_DEPTH {
-            return Err(
-                self.mistake(format!("the nesting passes {MAX_QUERY_DEPTH} levels; simplify it"))
-            );
+            return Err(self.mistake(format!(
+                "the nesting is deeper than {MAX_QUERY_DEPTH} levels; simplify it"
+            )));
         }
         if self.keyword("not") {
             return Ok(Query::Not(Box::new(self.term(depth + 1)?)));
@@ -249,7 +250,8 @@ impl<'a> Parser<'a> {
             Operator::Equal | Operator::Unequal => Ok(Literal::Text(text)),
             // `amount > 1,000` must not quietly compare characters.
             _ => {
-                Err(start.mistake("this is no number; write one like 1000.5, or a text in quotes"))
+                Err(start
+                    .mistake("this is not a number; write one like 1000.5, or a text in quotes"))
             }
         }
     }

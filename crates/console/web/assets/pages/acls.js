@@ -64,7 +64,7 @@ export async function aclsPage() {
     heading(
       {
         title: "ACLs",
-        note: "A rule that denies wins over all that allow. Super users need no rule.",
+        note: "A Deny rule overrides all Allow rules. Super users need no rule.",
       },
       unless(refused, button("Create ACL", createAcls, "primary")),
     ),
@@ -83,7 +83,7 @@ export async function aclsPage() {
             ),
         },
       ],
-      empty: "An ACL gives a principal a right on a topic, a group or the cluster.",
+      empty: "An ACL gives a principal a permission on a topic, a group or the cluster.",
     }),
   );
 }
@@ -147,7 +147,7 @@ function deleteAcl(acl) {
     title: "Delete ACL",
     content: [
       facts(COLUMNS.map(({ title, cell }) => [title, cell(acl, [acl])])),
-      h("p", "", "The change applies at once, also to clients that are connected."),
+      h("p", "", "The change applies immediately, also to connected clients."),
     ],
     verb: "Delete",
     destructive: true,

@@ -42,7 +42,7 @@ export function charts(history, subject = {}) {
   if (history instanceof ApiError) return h("div", "card", failure(history));
   const { flow, lag, interval_seconds, gap_seconds } = history;
   const times = history.times.map(Number);
-  const young = !times.length && `The first point comes within ${interval_seconds} seconds.`;
+  const young = !times.length && `The first data point appears within ${interval_seconds} seconds.`;
   const contents = flow
     ? [...flowCharts(flow, subject), ...(subject.broker ? [] : lagCharts(lag, subject))]
     : [...lagCharts(lag, subject), commitChart(lag)];
@@ -56,7 +56,7 @@ export function charts(history, subject = {}) {
 
 /** @param {Api.FlowLines} flow @param {Subject} subject @returns {Content[]} */
 function flowCharts(flow, { topic }) {
-  const shared = { partial: flow.partial, empty: flow.limited ? "Not kept." : "Unknown." };
+  const shared = { partial: flow.partial, empty: flow.limited ? "Not recorded." : "Unknown." };
   const { produce_mean_ms: mean, produce_p99_ms: p99 } = flow;
   const latency = [
     { label: "Mean", values: mean ?? [] },
@@ -81,7 +81,9 @@ function flowCharts(flow, { topic }) {
       unit: UNITS.millis,
       lines: latency,
       partial: flow.partial,
-      empty: mean ? "No write was seen." : "This needs Describe on the cluster.",
+      empty: mean
+        ? "No write was seen."
+        : "This chart requires the Describe permission on the cluster.",
     },
   ];
 }
@@ -113,7 +115,7 @@ function commitChart(lag) {
 
 /** @param {Api.LagLines} lag @param {boolean} isGroup */
 function noLag({ limited, partial }, isGroup) {
-  if (limited) return "Not kept.";
+  if (limited) return "Not recorded.";
   if (partial.at(-1)) return "Unknown.";
   return isGroup ? "No offsets were seen yet." : "No offsets of a group that you may see.";
 }
@@ -124,25 +126,25 @@ function noLag({ limited, partial }, isGroup) {
  * @param {Subject} subject
  */
 function* notes({ flow, lag, uncounted_brokers: missing, ...limits }, { broker, topic, group }) {
-  yield `The last hour, as far as this broker has run. Each point covers ${limits.interval_seconds} seconds.`;
+  yield `The last hour, or the time since this broker started. Each point covers ${limits.interval_seconds} seconds.`;
   if (flow?.produce_p99_ms) {
-    const scope = topic ? ", of all topics at the brokers that took these messages" : "";
+    const scope = topic ? ", for all topics on the brokers that received these messages" : "";
     yield `Latency is the time of a Produce request in the broker${scope}. Its p99 is an estimate.`;
   }
   if (broker) return;
   if (missing.length && (flow || lag.partial.includes(true))) {
     const names = `${missing.length > 1 ? "Brokers" : "Broker"} ${missing.join(", ")}`;
-    yield `${names} did not always report: down, just started, or of an older version. A dashed line is partial, and a gap is unknown.`;
+    yield `${names} did not always report metrics (down, just started, or on an older version). A dashed line shows partial data, and a gap shows missing data.`;
   }
   if (lag.at_least.includes(true)) {
     yield "Where the lag in time is dashed, messages have waited since before the history began.";
   }
   if (flow?.limited) {
-    yield `This topic was not always kept: each point has only the ${count(limits.max_topics)} busiest topics.`;
+    yield `This topic was not always recorded: each point includes only the ${count(limits.max_topics)} busiest topics.`;
   }
   if (lag.limited) {
     const what = group === undefined ? "Some groups were" : "This group was";
-    yield `${what} not always kept: the history has room for ${count(limits.max_groups)} groups, or fewer with many partitions or very long names.`;
+    yield `${what} not always recorded: the history has room for ${count(limits.max_groups)} groups, or fewer with many partitions or very long names.`;
   }
 }
 

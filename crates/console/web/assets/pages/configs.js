@@ -42,7 +42,7 @@ export async function configurationPage() {
   for (const { name, value, source, ...rest } of shared.items) {
     configs.set(name, { ...rest, ...configs.get(name), name, value, source });
   }
-  const note = `A change here applies to all brokers. Where the cluster has no value, that of broker ${cluster.node} is shown.`;
+  const note = `A change here applies to all brokers. If a setting has no cluster-wide value, the value of broker ${cluster.node} is shown.`;
   return stack(
     heading({ title: "Configuration", note }),
     await tableOf(
@@ -182,7 +182,7 @@ function summary({ kind, name }, config) {
       ["Now", valueOf(config)],
     ]),
     (DELETES_MESSAGES.test(config.name) || DELETES_TIER.test(config.name)) &&
-      banner("warn", "A change of this setting can delete messages for good."),
+      banner("warn", "Changing this setting can permanently delete messages."),
   ];
 }
 
@@ -195,7 +195,8 @@ function edit(resource, config) {
   const control = choices.includes(initial)
     ? select(choices, value)
     : input({ value: initial, type: sensitive && "password" });
-  const hint = measure && `A number of ${measure.base}, or as in ${measure.examples}.`;
+  const hint =
+    measure && `A number of ${measure.base}, or a value with a unit, such as ${measure.examples}.`;
   const labelled = explainedField(
     "New value",
     control,

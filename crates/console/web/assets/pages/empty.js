@@ -60,7 +60,7 @@ async function preview(topic, opener) {
 function heldBanner(held) {
   return banner(
     "warn",
-    `In ${plural(held, "partition")}, the messages from an open transaction on stay. `,
+    `In ${plural(held, "partition")}, messages from the start of an open transaction onward were not deleted. `,
     "Empty the topic again when that transaction has ended.",
   );
 }
@@ -98,7 +98,7 @@ function confirmEmpty(topic, id, items, held) {
       banner(
         "bad",
         "This cannot be undone, and consumers miss what they have not read. ",
-        "Newer messages, the settings and the offsets of groups stay.",
+        "Newer messages, the settings and committed offsets are kept.",
       ),
       silent.length > 0 &&
         banner(

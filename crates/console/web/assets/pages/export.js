@@ -56,7 +56,7 @@ export function openExport(topic, query) {
     h(
       "p",
       "muted",
-      "Saves what this search finds from its start, with the chosen formats and columns.",
+      "Saves the results of this search from the beginning, with the selected formats and columns.",
     ),
     fields(field("File format", format), field("Messages at most", most)),
     status,
@@ -115,7 +115,8 @@ class ExportFile {
 
   /** Sentences about what the file lacks. */
   gaps() {
-    const cut = this.#cut > 0 && `Of ${plural(this.#cut, "message")}, it has only the first MiB.`;
+    const cut =
+      this.#cut > 0 && `For ${plural(this.#cut, "message")}, the file has only the first MiB.`;
     return [this.#earlyEnd, cut, ...this.#warnings].filter(Boolean);
   }
 

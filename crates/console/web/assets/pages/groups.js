@@ -34,7 +34,7 @@ const STATES = ["", "Stable", "Empty", "NotReady", ...REBALANCING].map((state) =
   words(state) || "Any state",
 ]);
 const QUEUE_CHARTS =
-  "A queue is charted from the first look at this tab on. Its lag counts from the oldest unfinished message, and so includes later ones that are finished.";
+  "A queue's chart starts when this tab is first opened. The lag counts from the oldest unfinished message, so it includes later messages that are already finished.";
 /** Kafka allows a group whose name is empty. */
 export const NO_NAME = "(no name)";
 

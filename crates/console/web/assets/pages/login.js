@@ -19,7 +19,11 @@ export function loginPage(notice, done) {
       "div",
       "",
       h("h1", "", "Log in"),
-      h("p", "muted", "Use your Kafka login. You have the same rights here as with any client."),
+      h(
+        "p",
+        "muted",
+        "Use your Kafka login. You have the same permissions here as with any client.",
+      ),
     ),
     notice && banner("info", notice),
     field("User", user),

@@ -153,7 +153,7 @@ function payloadSection(title, payload) {
         `${guessNote(payload)} Choose the ${title.toLowerCase()} format above the list.`,
       ),
     truncated &&
-      banner("info", "Only the beginning is shown. Read the whole with millrace consume."),
+      banner("info", "Only the beginning is shown. Read the whole message with millrace consume."),
     whole(payload),
   );
 }

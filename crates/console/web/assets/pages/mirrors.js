@@ -78,7 +78,7 @@ function isUnattended({ processes, mirror_topics }) {
 
 /** @param {Api.MirrorRow} mirror */
 function processesCell(mirror) {
-  return isUnattended(mirror) ? badge("None runs", "warn") : count(mirror.processes);
+  return isUnattended(mirror) ? badge("None running", "warn") : count(mirror.processes);
 }
 
 /** @param {Api.MirrorRow} mirror */
@@ -102,7 +102,7 @@ function warnings(mirror) {
   return [
     notes_error && say("info", "States, lags and groups are unknown", [notes_error]),
     isUnattended(mirror) &&
-      say("warn", "No process of this mirror runs", [
+      say("warn", "No process of this mirror is running", [
         "New records and committed offsets do not arrive. Start a process with `millrace mirror run FILE`.",
       ]),
     problems.length > 0 && say("warn", "The mirror cannot copy everything", problems),
@@ -127,7 +127,7 @@ async function topicsTab({ name, unchecked_topics }) {
     filters: [{ param: "state", label: "State", choices: STATE_CHOICES }],
     empty: "Topics appear here once the mirror has created them and you may see their settings.",
   });
-  const unchecked = `You lack DescribeConfigs on ${plural(unchecked_topics, "topic")} of this cluster. Such topics are not listed or counted here.`;
+  const unchecked = `You lack the DescribeConfigs permission on ${plural(unchecked_topics, "topic")} of this cluster. Such topics are not listed or counted here.`;
   return [topics, unchecked_topics > 0 && h("small", "", unchecked)];
 }
 

@@ -26,7 +26,7 @@ import { pagedTable } from "../ui/table.js";
 import { moveButton } from "./reassign.js";
 
 const AFTER_CANCEL =
-  "What was copied is deleted. The old replicas stay, perhaps with another preferred leader. " +
+  "The data copied so far is deleted. The old replicas stay, but the preferred leader may change. " +
   "A throttle stays until the command that set it removes it.";
 
 export async function movesPage() {
@@ -140,7 +140,7 @@ function cancelAll(moving) {
       h(
         "p",
         "",
-        `This cancels every move in the cluster, whatever the filter: ${count(moving)} now.`,
+        `This cancels every move in the cluster, regardless of the filter: ${count(moving)} now.`,
       ),
       banner("warn", AFTER_CANCEL),
       failures,

@@ -46,7 +46,7 @@ export async function overviewPage() {
       : h(
           "small",
           "",
-          "Charts of the cluster need Describe on it. Each topic and group has its own.",
+          "The cluster's charts require the Describe permission on the cluster. Each topic and group has its own charts.",
         ),
     card("Brokers", table("brokers", brokers, BROKER_COLUMNS)),
     h(

@@ -106,7 +106,7 @@ function nameEncoding(encoding, keyHasSchema, valueHasSchema) {
  */
 function unknownSchemas({ problem }) {
   const cause = session.schema_registry
-    ? "The console only reads from the schema registry that its settings name, and writes without a schema."
+    ? "The console has read-only access to the configured schema registry, so it writes messages without a schema."
     : problem && `The subjects of this topic are unknown: ${problem.replace(/\.$/, "")}.`;
   const effect = "Consumers that expect a schema cannot read a message without one.";
   return cause && banner("warn", `${cause} ${effect}`);

@@ -11,7 +11,7 @@ import { span } from "./mirror.js";
 const LEVELS = [
   ["obstacle", "bad", "Obstacles: promote refuses until you fix these"],
   ["pending", "info", "Pending: promote waits for these"],
-  ["warning", "warn", "Warnings: promote goes on despite these"],
+  ["warning", "warn", "Warnings: promote continues despite these"],
 ];
 const DRY_RUN =
   "`millrace mirror promote FILE --topic '.*' --dry-run` also checks permissions and compares the logs. Run it before you stop the producers.";
@@ -45,7 +45,7 @@ function verdict({ notes_error, mirror_topics, processes, inspection }) {
     return {
       label: UNKNOWN,
       tone: "info",
-      text: "The findings are in the mirror's notes, which could not be read.",
+      text: "The findings are stored in the mirror's state topic, which could not be read.",
     };
   }
   if (mirror_topics === 0) {
@@ -55,10 +55,10 @@ function verdict({ notes_error, mirror_topics, processes, inspection }) {
       text: "This mirror has no topic to promote, or none that you may see.",
     };
   }
-  const why = processes ? "" : ", because no process of the mirror runs";
+  const why = processes ? "" : ", because no mirror process is running";
   if (!inspection) {
     const when = processes
-      ? " A process inspects every three rounds, unless its version is 0.4.0."
+      ? " A mirror process runs an inspection every three rounds, unless its version is 0.4.0."
       : "";
     return { label: "Not inspected", tone: "info", text: `There is no inspection${why}.${when}` };
   }

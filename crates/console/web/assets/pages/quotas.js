@@ -28,16 +28,26 @@ const SHAPES = [
 /** Only addresses have this quota, and they have no other. */
 const CONNECTIONS = "connection_creation_rate";
 const LIMITS = [
-  { key: "producer_byte_rate", title: "Produce", unit: "", hint: "As in 10 MiB/s or 500 kB/s." },
-  { key: "consumer_byte_rate", title: "Consume", unit: "", hint: "As in 10 MiB/s or 500 kB/s." },
+  {
+    key: "producer_byte_rate",
+    title: "Produce",
+    unit: "",
+    hint: "For example, 10 MiB/s or 500 kB/s.",
+  },
+  {
+    key: "consumer_byte_rate",
+    title: "Consume",
+    unit: "",
+    hint: "For example, 10 MiB/s or 500 kB/s.",
+  },
   { key: "request_percentage", title: "Request time", unit: "%", hint: "Percent of one thread." },
   {
     key: "controller_mutation_rate",
     title: "Partition changes",
     unit: "/s",
-    hint: "Partitions created or deleted a second.",
+    hint: "Partitions created or deleted per second.",
   },
-  { key: CONNECTIONS, title: "Connections", unit: "/s", hint: "New connections a second." },
+  { key: CONNECTIONS, title: "Connections", unit: "/s", hint: "New connections per second." },
 ];
 /** Kafka's protocol carries a quota as a floating-point number, which is exact up to here. */
 const MAX_RATE = BigInt(Number.MAX_SAFE_INTEGER);
@@ -65,7 +75,7 @@ export async function quotasPage() {
       ),
     );
   const note =
-    "Each broker slows a client that exceeds a limit there. The most specific quota applies.";
+    "Each broker throttles a client that exceeds a limit on that broker. The most specific quota applies.";
   return stack(
     heading({ title: "Quotas", note }, unless(refused, button("Set quota", setQuota, "primary"))),
     await pagedTable({

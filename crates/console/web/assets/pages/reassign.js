@@ -23,7 +23,7 @@ export function moveButton(cluster) {
 function chooseBrokers(cluster) {
   const name = input({ required: true });
   const partition = input({ type: "number", min: 0, placeholder: "All" });
-  const factor = input({ type: "number", min: 1, placeholder: "As it is" });
+  const factor = input({ type: "number", min: 1, placeholder: "Unchanged" });
   const running = cluster.brokers.filter(({ fenced }) => !fenced);
   const boxes = running.map(({ id }) => input({ type: "checkbox", value: id, checked: true }));
   const content = [
@@ -72,7 +72,7 @@ function confirmMoves(topic, { items, has_fewer_replicas }) {
       has_fewer_replicas &&
         banner(
           "bad",
-          "The topic keeps fewer copies. Check that they exceed its min.insync.replicas.",
+          "The topic will have fewer replicas. Check that their number exceeds its min.insync.replicas.",
         ),
       banner(
         "info",

@@ -20,7 +20,7 @@ export function resend({ name, internal }, { partition, offset }) {
       h(
         "p",
         "",
-        `The copy of offset ${offset} in partition ${partition} of ${name} has the same key, value and headers, and the present time. Consumers get it as a new message.`,
+        `The copy of offset ${offset} in partition ${partition} of ${name} has the same key, value and headers, and the current time. Consumers get it as a new message.`,
       ),
       h("p", "", "In a compacted topic, it replaces all newer messages of its key."),
       fields(field("To topic", toTopic), field("To partition", toPartition)),

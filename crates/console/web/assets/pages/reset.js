@@ -35,7 +35,7 @@ export function resetOffsets({ group, topics }) {
     ["latest", "The latest offset"],
     ["time", "A time"],
     ["offset", "An offset"],
-    ["shift", "A distance from the present offset"],
+    ["shift", "A distance from the current offset"],
   ]);
   const topic = select([["", "All topics of the group"], ...topics]);
   const partition = input({ type: "number", min: 0, placeholder: "All" });

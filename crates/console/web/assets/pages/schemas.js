@@ -35,7 +35,7 @@ export async function schemasPage() {
   const note = [
     `The default compatibility is ${level}.`,
     session.schema_registry &&
-      " This is the cluster's own registry. Messages are decoded by another, which the settings name.",
+      " This is the cluster's built-in registry. The console decodes messages with another registry, which is set in its configuration.",
   ];
   return stack(
     heading(

@@ -41,7 +41,7 @@ export function setDefaultLevel(current) {
     title: "Default compatibility",
     content: [
       levelField(level),
-      banner("info", "The default holds for all subjects that have no level of their own."),
+      banner("info", "The default applies to all subjects that have no level of their own."),
     ],
     verb: "Save",
     async apply() {

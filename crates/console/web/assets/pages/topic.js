@@ -39,7 +39,9 @@ export async function topicPage(name) {
       button("Add partitions", () => addPartitions(topic)),
     ),
     unless(
-      topic.mirror ? "A mirror takes messages only from its source." : refusal(topic, "WRITE"),
+      topic.mirror
+        ? "A mirrored topic receives messages only from its source."
+        : refusal(topic, "WRITE"),
       button("Produce", () => produce(topic), "primary"),
     ),
   ];
@@ -109,7 +111,7 @@ function addPartitions({ name, partitions }) {
   openChange({
     title: `Add partitions to ${name}`,
     content: [
-      field("Partitions in all", total, `The topic has ${count(partitions)} now.`),
+      field("Total partitions", total, `The topic has ${count(partitions)} now.`),
       banner(
         "warn",
         "Partitions cannot be removed. New messages of a key may go to another partition than the old ones.",

@@ -74,7 +74,7 @@ function createTopic() {
         "Settings",
         configs,
         () => explainSettings(configs),
-        "Optional. One name=value on each line, as in retention.ms=7 days.",
+        "Optional. One name=value on each line, for example retention.ms=7 days.",
       ),
     ],
     verb: "Create",

@@ -28,11 +28,11 @@ const STANDINGS = {
   open: ["Open", "info"],
   hanging: ["Hanging", "bad"],
   unlisted: ["Hanging, or hidden from you", "warn"],
-  unanswered: ["Coordinator silent", "warn"],
+  unanswered: ["Coordinator not responding", "warn"],
 };
 const ROLES = {
   holds: () => badge("Holds consumers back", "warn"),
-  behind: () => muted("Behind an older transaction"),
+  behind: () => muted("Blocked by an older transaction"),
   no_records: () => muted("No open messages"),
 };
 
@@ -88,7 +88,7 @@ export async function transactionPage(id) {
       ["Partitions", count(transaction.partitions)],
       ["Coordinator", coordinatorLink(transaction)],
     ),
-    advice && card("What helps", h("div", "padded advice", adviceText(advice))),
+    advice && card("What to do", h("div", "padded advice", adviceText(advice))),
     await pagedTable({
       noun: "partitions",
       load: (query, signal) => get("transaction", { ...query, id }, signal),
@@ -141,7 +141,7 @@ function heldBack(holds) {
     {
       title: "Actions",
       style: "actions",
-      cell: (hold) => button("What helps", () => explain(hold), "quiet"),
+      cell: (hold) => button("What to do", () => explain(hold), "quiet"),
     },
   ]);
   const more = total > items.length && muted(`The worst ${items.length} of ${count(total)}`);

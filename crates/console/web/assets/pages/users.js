@@ -55,10 +55,13 @@ export async function usersPage() {
               ),
             ),
         },
-        { title: "Rights", cell: ({ user }) => link("Show ACLs", ["acls"], { q: `User:${user}` }) },
+        {
+          title: "Permissions",
+          cell: ({ user }) => link("Show ACLs", ["acls"], { q: `User:${user}` }),
+        },
         { title: "Actions", style: "actions", cell: actions },
       ],
-      empty: "Create a user, then give it rights with ACLs.",
+      empty: "Create a user, then give it permissions with ACLs.",
     }),
   );
 }
