@@ -17,7 +17,7 @@ def bad_input_creates_nothing(old: Site, new: Site) -> None:
     old.position("bad-group", "bad", commit=0)
     for line, words in {
         f"source.bootstrap.servers=127.0.0.1:{free_port()}": "at the source: no broker listens",
-        f"source.bootstrap.servers={new.login}": "the source is this cluster",
+        f"source.bootstrap.servers={new.login}": "the source and the target are the same cluster",
         f'source.sasl.jaas.config={JAAS} username="mirror" password="wrong";': "at the source: cannot log in",
         "source.securty.protocol=SSL": "source.securty.protocol is misspelt", "topic.retension.ms=1": "retension.ms",
         "exlude=a": "did you mean exclude?", "topics=none": "matches no topic", "replication.factor=3": "INVALID_REPLICATION_FACTOR",
@@ -78,7 +78,7 @@ def a_move_and_the_return(old: Site, new: Site) -> None:
     writer.begin_transaction()
     send(writer, "move", "last")
     mirror.refuses("an open transaction at the source holds move-0", "wait", "--timeout-ms", "500")
-    mirror.refuses("transactions must end", "promote", "--topic", "move", "--timeout-ms", "1000", *QUIET)
+    mirror.refuses("transactions must commit or abort", "promote", "--topic", "move", "--timeout-ms", "1000", *QUIET)
     writer.commit_transaction(left())
     assert [row["cut"] for row in mirror.do("promote", "--topic", "move", *QUIET)["partitions"]] == [10, 2, 2]
     early.commit_transaction(left())
@@ -114,8 +114,8 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     old.wait_serving()
     until("the record is stranded", lambda: mirror.topic("site")["stranded_records"] == 1)
     old.position("late", "site", commit=2)
-    mirror.refuses("no longer follow after a failover", "wait", "--group", "late")
-    mirror.refuses("other records at the source", "return", "--topic", "site")
+    mirror.refuses("no longer copied after a failover", "wait", "--group", "late")
+    mirror.refuses("different records at the source", "return", "--topic", "site")
     back = mirror_of(new, old, "site", user="admin")
     back.refuses("the source lacks the last records", "demote", "--topic", "site")
     assert old.values("site") == {0: "a", 1: "b", 2: "stranded"}

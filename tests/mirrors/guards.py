@@ -68,7 +68,7 @@ def nothing_follows_from_another_history(old: Site, new: Site) -> None:
         old.write(topic, "x y")
         old.position("past", topic, commit=4)
         old.set(topic, "retention.ms", "7700000")
-    mirror.refuses("another record at offset 2", "wait")
+    mirror.refuses("a different record at offset 2", "wait")
     mirror.start()
     pass_round(old, new, "past")
     for topic in topics:
@@ -89,7 +89,7 @@ def no_deleted_key_comes_back(old: Site, new: Site) -> None:
     back.start()
     back.do("wait", "--force")
     back.refuses("is stale", "promote", "--topic", "tomb")
-    mirror_of(old, new, "tomb", user="admin").refuses("would say there: tomb is stale", "demote", "--topic", "tomb")
+    mirror_of(old, new, "tomb", user="admin").refuses("would report there: tomb is stale", "demote", "--topic", "tomb")
     back.stop()
 
 
@@ -100,12 +100,12 @@ def a_swap_leaves_one_site_open(old: Site, new: Site) -> None:
     mirror.stop()
     back = mirror_of(new, old, "half", user="admin")
     old.do("topics --delete --topic half-gone")
-    back.refuses("would say there: the source lacks topic half-gone", "demote", *every)
+    back.refuses("would report there: the source lacks topic half-gone", "demote", *every)
     new.do("topics --delete --topic half-gone")
-    back.refuses("would say there: no process of the mirror runs", "demote", *every, *BRIEFLY)
+    back.refuses("would report there: no mirror process is running", "demote", *every, *BRIEFLY)
     old.write("half", "k")
     back.do("demote", *every, "--force")
-    mirror.refuses("no process of the mirror runs", "promote", *every, *BRIEFLY, *QUIET)
+    mirror.refuses("no mirror process is running", "promote", *every, *BRIEFLY, *QUIET)
     for _ in range(2):
         assert back.do("demote", *every, "--undo") == {"topics": ["half"]}
     assert "this file has the wrong direction" in problems(back)
@@ -192,7 +192,7 @@ def two_failovers_share_no_offset(old: Site, new: Site) -> None:
     new.write("twice", "new")
     back = mirror_of(new, old, "twice", user="admin")
     back.do("demote", "--topic", "twice")
-    assert "not known to have finished its first copy" in subprocess.check_output(back.line("failover", "--topic", "twice"), text=True)
+    assert "may not have finished its first copy" in subprocess.check_output(back.line("failover", "--topic", "twice"), text=True)
     old.write("twice", "old")
     assert max(old.values("twice")) > max(new.values("twice"))
 
@@ -236,13 +236,13 @@ def what_is_not_copied_is_named(old: Site, new: Site) -> None:
     assert "group staying still runs at the source" in warnings(mirror, "promote", "--topic", "named", *QUIET)
     member.close()
     mirror.stop()
-    assert "named-twice was no part" in warnings(mirror, "failover", "--topic", "named.*")
+    assert "named-twice was not part" in warnings(mirror, "failover", "--topic", "named.*")
 
 
 def prefixes_in_both_directions_make_no_circle(old: Site, new: Site) -> None:
     copied(old, new, "ring", "a", "prefix=old.").stop()
     found = mirror_of(new, old, "ring", "topics=.*ring", "prefix=new.", user="admin").do("check")
-    assert found["topics"] == 0 and "old.ring is left out" in found["notes"][0], found
+    assert found["topics"] == 0 and "old.ring is skipped" in found["notes"][0], found
 
 
 def no_revoked_right_comes_back(old: Site, new: Site) -> None:
@@ -264,9 +264,9 @@ def no_revoked_right_comes_back(old: Site, new: Site) -> None:
     for _ in range(2):
         pass_round(old, new, "taken")
     mirror.stop()
-    assert count(new) == 0 and "no longer follow" in problems(mirror)
+    assert count(new) == 0 and "no longer copied" in problems(mirror)
     mirror.do("demote", "--topic", "taken-.*")
-    assert "no longer follow" not in problems(mirror)
+    assert "no longer copied" not in problems(mirror)
     old.grant("local", "Read", "--topic taken")
     back = mirror_of(new, old, "taken", *rights, user="admin")
     assert "User:local" in warnings(back, "demote", "--topic", "taken")

@@ -69,7 +69,7 @@ def all_commands_name_all_obstacles(old: Site, new: Site) -> None:
     said.append(findings(mirror, "promote", *every, "--dry-run", *QUIET, status=1)[1])
     for text in said:
         assert all(words in text for words in expected) and "delete" not in next(line for line in text.splitlines() if "all-twice is" in line), text
-    assert "warning: 'all-later-.*'" in said[2] and "pending: no process of the mirror runs" in said[4], said
+    assert "warning: 'all-later-.*'" in said[2] and "pending: no mirror process is running" in said[4], said
 
     mirror = mirror_of(old, new, "all", "exclude=all-gone,all-twice")
     mirror.start()
@@ -77,7 +77,7 @@ def all_commands_name_all_obstacles(old: Site, new: Site) -> None:
         mirror.do("wait")
         until("the mirror has seen a record arrive", lambda: mirror.topic("all-beat")["last_record_seconds"] is not None)
         found, text = findings(mirror, "promote", *every, "--dry-run", "--quiet-ms", "2000")
-        assert found["is_ready"] and "no longer chooses all-gone" in text, found
+        assert found["is_ready"] and "no longer selects all-gone" in text, found
         assert [row["topic"] for row in found["busy_topics"]] == ["all-beat"], found
         assert [(row["group"], row["state"]) for row in found["groups"]] == [("all-readers", "runs-at-source")], found
         until("the dry run has promoted nothing", lambda: mirror.topic("all")["status"] == "following")
@@ -85,7 +85,7 @@ def all_commands_name_all_obstacles(old: Site, new: Site) -> None:
         mirror.refuses("--exclude 'all-baet' matches no topic", "promote", *every, "--exclude", "all-baet")
         assert [row["topic"] for row in mirror.do("promote", *every, "--exclude", "all-beat", *QUIET)["partitions"]] == ["all"]
     assert [row["topic"] for row in mirror.do("promote", *every, *QUIET)["partitions"]] == ["all", "all-beat"]
-    assert "no longer chooses all-gone" in output_of(*mirror.line("promote", "--topic", "all-gone"), status=1)
+    assert "no longer selects all-gone" in output_of(*mirror.line("promote", "--topic", "all-gone"), status=1)
     mirror.stop()
 
 
@@ -103,7 +103,7 @@ def check_shows_what_stays_behind(old: Site, new: Site) -> None:
     assert "stock: delete.retention.ms is below an hour" in text, text
     # A managed service gives no permission on its cluster.
     said = output_of(*mirror_of(old, new, "stock").line("check"))
-    assert "does not tell its size" in said and "at the source lacks Describe on the cluster" in said, said
+    assert "the source's size is unknown" in said and "at the source lacks Describe on the cluster" in said, said
     assert "stock" not in new.do("topics list")
 
 
@@ -133,7 +133,7 @@ def a_source_may_hide_its_settings_and_other_groups(old: Site, new: Site) -> Non
     old.grant("new", "Read", "--topic managed")
     old.grant("new", "Describe", "--group managed --cluster")
     new.grant("new", "All", "--topic * --group * --cluster")
-    mirror_of(old, new, "managed", user="new").refuses("state topic.cleanup.policy and topic.retention.ms", "run")
+    mirror_of(old, new, "managed", user="new").refuses("set topic.cleanup.policy and topic.retention.ms", "run")
     stated = ("topic.cleanup.policy=delete", "topic.retention.ms=7700000")
     mirror = mirror_of(old, new, "managed", *stated, "groups=managed|other-team", user="new")
     assert "offsets are not copied: other-team" in findings(mirror, "check")[1]
@@ -199,7 +199,7 @@ def a_group_follows_until_it_commits(old: Site, new: Site) -> None:
     with old.stopped():
         ages = {row["group"]: row["offsets_age_seconds"] for row in mirror.do("describe")["groups"]}
         assert ages["committing"] > ages["watching"], ages
-        assert warnings(mirror, "failover", "--topic", "drill").strip().endswith("start here: committing")
+        assert warnings(mirror, "failover", "--topic", "drill").strip().endswith("start them here: committing")
 
 
 def a_test_that_ran_ahead_is_named(old: Site, new: Site) -> None:
@@ -255,15 +255,15 @@ def an_early_promotion_is_taken_back(old: Site, new: Site) -> None:
     mirror.do("wait", "--group", "early")
     until("the ACL is copied", lambda: "User:shop" in new.do("acls --list --topic early"))
     new.position("early", "early-other", commit=2)
-    assert "go on following the source while these topics are mirrors: early-other" in warnings(mirror, "promote", "--topic", "early", *QUIET)
+    assert "are still copied from the source while these topics are mirrors: early-other" in warnings(mirror, "promote", "--topic", "early", *QUIET)
     assert "ACLs" not in warnings(mirror, "promote", "--topic", "early.*", *QUIET)
     until("the promotion has ended the ACLs", lambda: "rights-ended" in new.keys("_mirror-early"))
     old.do("acls --remove --force --topic early")
     old.write("early-other", "stranded")
     with member(new, "early", "early-other"):
         for _ in range(2):
-            assert "takes back the promotion of early-other" in warnings(mirror, "demote", "--topic", "early-other")
-    assert "no longer follow" not in findings(mirror, "describe")[1]
+            assert "undoes the promotion of early-other" in warnings(mirror, "demote", "--topic", "early-other")
+    assert "no longer copied" not in findings(mirror, "describe")[1]
     mirror.do("wait")
     pass_round(old, new, "early")
     mirror.stop()
@@ -300,7 +300,7 @@ def groups_follow_again_after_a_failover(old: Site, new: Site) -> None:
     new.grant("mirror", "Describe", "--transactional-id *")
     there = mirror_of(old, new, "cycle")
     for topic in ("cycle", "cycle-kept"):
-        assert "takes back" not in warnings(there, "demote", "--topic", topic)
+        assert "undoes" not in warnings(there, "demote", "--topic", topic)
     there.start()
     for topic in ("cycle", "cycle-kept"):
         until("the offset follows", lambda: new.position("cycle-" + topic, topic)[0] == 2)
@@ -327,7 +327,7 @@ def no_advice_deletes_a_topic_in_use(old: Site, new: Site) -> None:
     mirror.do("failover", "--topic", "advice")
     for site in (old, new):
         site.write("advice", "own")
-    assert "delete" not in mirror_of(old, new, "advice", user="admin").refuses("may be the one in use", "demote", "--topic", "advice")
+    assert "delete" not in mirror_of(old, new, "advice", user="admin").refuses("may be the active cluster", "demote", "--topic", "advice")
     mirror_of(new, old, "advice", user="admin").refuses("the source has taken over", "demote", "--topic", "advice")
 
 

@@ -63,7 +63,7 @@ enum Verb {
         /// Give up after this time [default: never]
         #[arg(long, value_name = "MS")]
         timeout_ms: Option<u32>,
-        /// Accept the obstacles that `promote --force` accepts
+        /// Ignore the obstacles that `promote --force` ignores
         #[arg(long)]
         force: bool,
     },
@@ -71,7 +71,7 @@ enum Verb {
     Promote {
         #[command(flatten)]
         change: Change,
-        /// How long the source must have received no record
+        /// How long the source must receive no records before the promotion
         #[arg(long, value_name = "MS", default_value_t = 5_000)]
         quiet_ms: u32,
         /// Continue even if a topic may lack a tombstone or old records, or a listed topic does not exist
@@ -81,7 +81,8 @@ enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Make mirrored topics writable at once when the source is lost; records that were not copied are missing
+    /// Make mirrored topics writable immediately when the source is lost; records that were not
+    /// copied are missing
     Failover(Change),
     /// Turn existing topics of the target into mirrored topics, which refuse producers
     #[command(alias = "adopt")]
@@ -91,11 +92,13 @@ enum Verb {
         /// Cancel a swap: the topics become writable again, unless the source has promoted its copies
         #[arg(long)]
         undo: bool,
-        /// Continue even if the source keeps fewer records, or its mirror is not ready for a swap
+        /// Continue even if the source's retention keeps fewer records, or the source's mirror is
+        /// not ready for a swap
         #[arg(long, conflicts_with = "undo")]
         force: bool,
     },
-    /// Write the new records of promoted topics to the source, with the offsets of groups
+    /// Write the new records of promoted topics back to the source, with the committed offsets of
+    /// groups
     Return {
         #[command(flatten)]
         change: Change,
@@ -223,7 +226,7 @@ async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failur
         for note in commands::check_start(mirror).await? {
             tracing::warn!("{note}");
         }
-        tracing::info!(mirror = mirror.settings.name, "the mirror runs");
+        tracing::info!(mirror = mirror.settings.name, "the mirror is running");
         process.run().await;
         Ok::<(), Failure>(())
     };
@@ -252,8 +255,8 @@ impl File {
     async fn open_both(&self) -> Result<Arc<Mirror>, Failure> {
         let mirror = self.open()?;
         mirror.here.look_up(&[]).await?;
-        let advice = "check the lines with source. in the mirror's file; only failover works \
-             without a source";
+        let advice = "check the source.* settings in the mirror's file; only failover works \
+                      without a source";
         mirror.source.look_up(&[]).await.map_err(|error| error.advise(advice))?;
         Ok(mirror)
     }
@@ -279,7 +282,7 @@ impl File {
         let settings = Settings::read(&name, &all).map_err(|error| in_file(error.into()))?;
         if needs_source && !source.iter().any(|(name, _)| name == "source.bootstrap.servers") {
             return Err(in_file(Failure::new(
-                "source.bootstrap.servers is missing; set it to the brokers that are to be copied",
+                "source.bootstrap.servers is missing; set it to the brokers of the source cluster",
             )));
         }
         let here = client(&self.bootstrap, "target.", &target).map_err(in_file)?;

@@ -82,7 +82,7 @@ impl Copier {
                     "",
                     topic,
                     partition = job.index,
-                    "the copy waits and tries again: {error}"
+                    "copying is paused and will be retried: {error}"
                 );
             }
             backoff.pause().await;
@@ -151,8 +151,8 @@ impl Copier {
         tracing::error!(
             topic,
             partition = job.index,
-            "the copy has stopped for good: {why}; this may be the last copy of some records, and \
-             `millrace mirror describe` says what to do"
+            "copying has stopped permanently: {why}; this may be the last copy of some records, so \
+             run `millrace mirror describe` to see what to do"
         );
         self.save(job).await
     }
@@ -171,7 +171,7 @@ impl Copier {
             match returned.await {
                 Ok(Ok(moved)) => cursor = moved,
                 Ok(Err(error)) => return error,
-                Err(_) => return Error::not_yet("its connection to the source has ended"),
+                Err(_) => return Error::not_yet("its connection to the source was closed"),
             }
         }
     }

@@ -149,7 +149,7 @@ impl<'a> Inspection<'a> {
         if notes.processes(journal.read_at()) == 0 && (has_work || found.has(Level::Pending)) {
             found.add(
                 Level::Pending,
-                "no process of the mirror runs",
+                "no mirror process is running",
                 "start `millrace mirror run`",
             );
         }

@@ -157,7 +157,10 @@ impl Journal {
                 }
                 tokio::time::sleep(PAUSE * host.random.range(1..50) as u32 / 100).await;
             }
-            Err(Error::not_yet(format!("other writes to {} keep coming first", self.topic)))
+            Err(Error::not_yet(format!(
+                "concurrent writes to {} keep conflicting with this one",
+                self.topic
+            )))
         })
     }
 }

@@ -62,7 +62,7 @@ impl Manager {
                 outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())),
             );
             for (number, problem) in problems.iter().enumerate() {
-                log_limited!(warn, number, "the next round tries again: {problem}");
+                log_limited!(warn, number, "the mirror will retry in the next round: {problem}");
             }
             let mut decide = |notes: &Notes, changes: &mut Changes| {
                 if notes.get::<Vec<String>>(PROBLEMS).unwrap_or_default() != problems {

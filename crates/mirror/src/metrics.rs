@@ -12,19 +12,19 @@ use crate::mirror::Mirror;
 
 /// The name of each metric behind `millrace_mirror_`, and its meaning.
 const METRICS: [(&str, &str); 10] = [
-    ("lag_records", "Offsets that the source was last known to be ahead."),
-    ("lag_seconds", "The longest time since a partition had all that the source had."),
-    ("bytes_total", "Bytes of the batches that were appended."),
+    ("lag_records", "Last known lag behind the source, in offsets."),
+    ("lag_seconds", "The longest time since a partition was last caught up with the source."),
+    ("bytes_total", "Bytes of batches appended to the target."),
     ("skipped_offsets_total", "Offsets that the source deleted before they were copied."),
     ("partitions", "Partitions by state."),
     ("stale_partitions", "Compacted partitions that may lack a tombstone."),
     (
         "stranded_records",
-        "Offsets that the source took after a promotion, or this cluster after a return.",
+        "Offsets written to the source after a promotion, or to this cluster after a return.",
     ),
     (
         "group_offsets_age_seconds",
-        "The time since this cluster had the progress that a group has made at the source.",
+        "Time since a group's offsets here last matched its offsets at the source.",
     ),
     ("failed_rounds_total", "Rounds in which topics, offsets, ACLs or quotas were not all copied."),
     ("fetched_bytes", "Fetched bytes that are not appended yet."),

@@ -69,7 +69,7 @@ impl Topic {
     pub fn replacement(&self, cluster: &str, id: TopicId) -> Option<String> {
         let MirrorOf { cluster: known, topic, .. } = &self.origin;
         if known != cluster {
-            return Some(format!("the source is now cluster {cluster}, and was {known}"));
+            return Some(format!("the source is now cluster {cluster}, but was {known}"));
         }
         let is_other = *topic != id && !topic.0.is_zero() && !id.0.is_zero();
         is_other.then(|| "the source's topic was deleted and created again".to_owned())
@@ -293,11 +293,10 @@ impl Mirror {
                 }
                 None => (
                     "it was promoted and then deleted here".to_owned(),
-                    "add it to exclude, or have it copied again with `millrace mirror demote`"
-                        .to_owned(),
+                    "add it to exclude, or copy it again with `millrace mirror demote`".to_owned(),
                 ),
             };
-            let problem = format!("{name} is not copied, since {why}");
+            let problem = format!("{name} is not copied, because {why}");
             left.insert(name, Finding { level: Level::Obstacle, problem, remedy });
         }
         left
@@ -314,14 +313,15 @@ impl Mirror {
         let here = self.here.client.cached_topic(name);
         if here.as_ref().is_some_and(|here| offer.is_mirror_of(source_name, here.id)) {
             return (
-                "it takes records here, and the source's topic is its mirror",
+                "it accepts writes here, and the source's topic is its mirror",
                 "this file has the wrong direction, so use the other site's file, or swap the sites \
                  with `millrace mirror demote`",
             );
         }
         if name == SCHEMAS {
             return (
-                "this cluster has its own, whose ids name other schemas",
+                "this cluster has its own schema registry, in which the same ids mean other \
+                 schemas",
                 "add it to exclude, and keep the source's registry for the readers of copied records; \
                  the manual's page on schemas says how to import its schemas",
             );
@@ -343,8 +343,8 @@ impl Mirror {
         }
         (
             "this cluster has an ordinary topic of that name, with records",
-            "add it to exclude; if it is an earlier copy that is to follow again, run `millrace mirror \
-             demote`",
+            "add it to exclude; if it is an earlier copy that should be mirrored again, run \
+             `millrace mirror demote`",
         )
     }
 
@@ -451,9 +451,8 @@ pub fn check_source(survey: &Survey, offer: &Offer) -> Result<()> {
         return Ok(());
     };
     Err(Error::refusal(format!(
-        "the source is cluster {}, but topic {} was copied from cluster {}; \
-         correct source.bootstrap.servers, or give the mirror of another \
-         cluster another name",
+        "the source is cluster {}, but topic {} was copied from cluster {}; correct \
+         source.bootstrap.servers, or use a different mirror name for a different source",
         offer.cluster, topic.name, topic.origin.cluster
     )))
 }

@@ -118,7 +118,7 @@ impl Process {
                     log_limited!(
                         warn,
                         "",
-                        "this process cannot note its state, and tries again: {error}"
+                        "this process cannot save its state, and will retry: {error}"
                     );
                 }
                 backoff.pause().await;

@@ -116,14 +116,14 @@ impl Settings {
         let name = &settings.name;
         if TopicName::new(name).is_err() || name.len() > MAX_NAME_BYTES {
             return Err(Error::refusal(format!(
-                "'{name}' cannot name a mirror; set name to at most {MAX_NAME_BYTES} \
+                "'{name}' is not a valid mirror name; set name to at most {MAX_NAME_BYTES} \
                  letters, digits, dots, dashes and underscores"
             )));
         }
         if !settings.prefix.is_empty() && (settings.groups.is_some() || settings.copies_acls) {
             return Err(Error::refusal(
-                "prefix renames topics, so groups and ACLs cannot follow; remove \
-                 prefix, or groups and acls",
+                "prefix renames topics, so groups and ACLs cannot be copied; remove prefix, or \
+                 groups and acls",
             ));
         }
         if settings.prefix.is_empty() && !given.contains_key("groups") {
@@ -139,9 +139,9 @@ impl Settings {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
-        let wrong = |wanted: &str| Error::refusal(format!("{key} is '{value}'; write {wanted}"));
+        let wrong = |wanted: &str| Error::refusal(format!("{key} is '{value}'; expected {wanted}"));
         let expression =
-            || wrong("a regular expression over whole names, such as orders|billing-.*");
+            || wrong("a regular expression that matches whole names, such as orders|billing-.*");
         let filter = || {
             (!value.is_empty())
                 .then(|| TopicFilter::new(value).map(Arc::new).map_err(|_| expression()))
@@ -166,7 +166,8 @@ impl Settings {
             "prefix" => self.prefix = value.to_owned(),
             "replication.factor" => {
                 let factor = value.parse::<i16>().ok().filter(|factor| *factor > 0);
-                self.replication_factor = Some(factor.ok_or_else(|| wrong("a number from 1 on"))?);
+                self.replication_factor =
+                    Some(factor.ok_or_else(|| wrong("a number of at least 1"))?);
             }
             "interval.ms" => {
                 let ms = value.parse().ok().filter(|ms| INTERVALS_MS.contains(ms));
@@ -232,7 +233,7 @@ fn unknown(key: &str) -> Error {
             "put source., target. or topic. before the settings of clients and topics".to_owned()
         }
     };
-    Error::refusal(format!("{key} is no setting of a mirror; {advice}"))
+    Error::refusal(format!("{key} is not a mirror setting; {advice}"))
 }
 
 #[cfg(test)]
@@ -252,11 +253,11 @@ mod tests {
             ("topics=", "write a regular expression"),
             ("acls=yes", "write true or false"),
             ("interval.ms=0", "from 100 to 60000"),
-            ("replication.factor=-1", "from 1 on"),
-            ("name=a:b", "cannot name a mirror"),
+            ("replication.factor=-1", "at least 1"),
+            ("name=a:b", "is not a valid mirror name"),
             ("prefix=a/", "the beginning of"),
             ("prefix=a.\nacls=true", "remove prefix"),
-            ("topic.millrace.mirror.of=x", "is no setting"),
+            ("topic.millrace.mirror.of=x", "is not a mirror setting"),
         ] {
             let said = read(text).unwrap_err().to_string();
             assert!(said.contains(expected), "{text}: {said}");

@@ -296,7 +296,7 @@ impl Side {
 
     /// The error for a partition that its leader's answer lacks.
     pub fn no_answer(&self, place: &LedPartition) -> Error {
-        Error::not_yet(format!("the leader {} says nothing of {place}", self.label))
+        Error::not_yet(format!("the leader {} did not include {place} in its response", self.label))
     }
 
     /// The settings `keys` of topics, or all without keys, as this broker or else any knows them. Topics

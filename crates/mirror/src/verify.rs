@@ -95,11 +95,11 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
         let fetched = mirror.source.read(&logs.there, from, CONSUMER, COMPARED_BYTES).await?;
         let found = tail.compare(from, &fetched.batches, &fetched.aborted)?;
         if let Some(offset) = found.difference {
-            return Ok(Some(format!("the source has another record at offset {offset}")));
+            return Ok(Some(format!("the source has a different record at offset {offset}")));
         }
         if found.end <= from {
             return Err(Error::not_yet(format!(
-                "the source gives no whole batch at offset {from}"
+                "the source returned no complete batch at offset {from}"
             )));
         }
         shared = found.shared.or(shared);

@@ -361,7 +361,8 @@ impl Run {
         let here = self.insist("the records", |run| run.read(At::Target))?;
         self.ledger.check_history(&here)?;
         match self.attempt(PATIENCE / 8, PROMOTE)? {
-            Some(Err(error)) if error.to_string().contains("cannot follow its source") => {}
+            Some(Err(error))
+                if error.to_string().contains("can no longer be copied from its source") => {}
             other => {
                 return Err(format!(
                     "{ONE_HISTORY}: a promotion after the election gives {other:?}"

@@ -104,8 +104,8 @@ pub fn waited(output: Output, groups: &[String], other_topics: &BTreeSet<String>
     }
     for topic in other_topics {
         eprintln!(
-            "WARN: the offsets in topic {topic} were not waited for, since it is \
-             no chosen topic of the mirror"
+            "WARN: did not wait for the offsets in topic {topic}, because the mirror does not copy \
+             that topic"
         );
     }
     groups.iter().for_each(|id| output.line(format!("Group {id} can start here.")));
@@ -114,13 +114,13 @@ pub fn waited(output: Output, groups: &[String], other_topics: &BTreeSet<String>
 pub fn promoted(output: Output, cuts: &[Cut]) {
     output.json(&json!({"partitions": cuts}));
     for run in cuts.chunk_by(|one, next| one.topic == next.topic) {
-        output.line(format!("Topic {} is promoted, and takes records here.", run[0].topic));
+        output.line(format!("Topic {} is promoted, and accepts writes here.", run[0].topic));
     }
 }
 
 pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
-    let text = "These partitions take records here. The source may have more records \
-             than it was last known to have.";
+    let text = "These partitions accept writes here. The source may have more records than the \
+                mirror last saw.";
     output.print(text, &json!({"partitions": cuts, "groups": groups}));
     let rows = cuts.iter().map(|cut| {
         let until =
@@ -141,8 +141,8 @@ pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
     );
     if cuts.iter().any(|cut| cut.complete_until_ms.is_none()) {
         output.line(
-            "\nA partition without a time is not known to have finished its first copy, and \
-             may lack records of any age.",
+            "\nA partition with no time shown may not have finished its first copy, so it may be \
+             missing records of any age.",
         );
     }
     let rows = groups.iter().map(|one| {
@@ -155,8 +155,8 @@ pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
     stuck.retain(|one| one.is_behind);
     if !stuck.is_empty() {
         eprintln!(
-            "WARN: the offsets of these groups had stopped following the source, so they may repeat or \
-             skip records; check their offsets before they start here: {}",
+            "WARN: the offsets of these groups were no longer being copied from the source, so the \
+             groups may repeat or skip records; check their offsets before you start them here: {}",
             listed(stuck.iter().map(|one| &one.group))
         );
     }
@@ -171,7 +171,7 @@ pub fn demoted(output: Output, topics: &[String]) {
 
 pub fn reopened(output: Output, topics: &[String]) {
     output.json(&json!({"topics": topics}));
-    topics.iter().for_each(|name| output.line(format!("Topic {name} takes records here again.")));
+    topics.iter().for_each(|name| output.line(format!("Topic {name} accepts writes here again.")));
 }
 
 pub fn returned(output: Output, found: &Return) {

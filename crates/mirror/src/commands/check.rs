@@ -46,8 +46,9 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
     findings.extend(inventory.shortage(mirror));
     let groups = groups::list(mirror, &mirror.source).await?;
     if groups.is_empty() && mirror.settings.groups.is_some() {
-        let remedy = "if it has some, check groups, and Describe on them";
-        findings.push(warning("the source shows no group".to_owned(), remedy));
+        let remedy = "if the source has groups, check the groups setting in the mirror's file, and \
+                      the Describe permission on the groups";
+        findings.push(warning("the source lists no groups".to_owned(), remedy));
     }
     let queues = Vec::from_iter(groups.values().filter(|group| group.is_share()));
     if !queues.is_empty() {
@@ -111,19 +112,19 @@ pub async fn check_clusters(mirror: &Mirror) -> Result<()> {
         return Err(error.advise(if is_old {
             "upgrade the controllers"
         } else {
-            "correct the lines with topic. in the mirror's file"
+            "correct the topic.* settings in the mirror's file"
         }));
     }
     let id = source
         .look_up(&[])
         .await
-        .map_err(|error| error.advise("check the lines with source. in the mirror's file"))?;
+        .map_err(|error| error.advise("check the source.* settings in the mirror's file"))?;
     // Clusters from one image may share their id.
     let own = here.client.nodes();
     if id == here.cluster_id() && source.client.nodes().iter().any(|node| own.contains(node)) {
         return Err(Error::refusal(
-            "the source is this cluster; give the other one in \
-             source.bootstrap.servers, and this one with --bootstrap-server",
+            "the source and the target are the same cluster; set source.bootstrap.servers to the \
+             source, and --bootstrap-server to the target",
         ));
     }
     Ok(())
@@ -136,8 +137,8 @@ async fn inspect(mirror: &Mirror) -> Result<(Inspected, Vec<Finding>)> {
     let offer = &found.offer;
     if offer.topics.is_empty() && offer.echoes.is_empty() && mirror.settings.topics.is_some() {
         return Err(Error::refusal(
-            "topics matches no topic of the source; check the expression, and \
-             Describe on the topics there",
+            "the topics setting matches no topic of the source; check the expression, and the \
+             Describe permission on the source's topics",
         ));
     }
     let denied = missing_permissions(mirror, &found, &|_| true).await?;
@@ -168,13 +169,16 @@ async fn inspect_new_topics(
         }
     }
     for (settings, topics) in left_out {
-        findings.push(warning(format!("{}: it does not get {settings}", listed(topics)), ""));
+        findings.push(warning(
+            format!("{}: these settings are not copied: {settings}", listed(topics)),
+            "",
+        ));
     }
     if !forgetful.is_empty() {
         findings.push(warning(
             format!(
-                "{}: delete.retention.ms is below an hour, and a first copy that takes longer than \
-                 that is stale",
+                "{}: delete.retention.ms is below an hour, and if the first copy takes longer, it \
+                 may keep deleted keys",
                 listed(forgetful)
             ),
             "raise the setting at the source before the mirror starts",
@@ -194,8 +198,8 @@ async fn inspect_new_topics(
     if let Some((name, ours, theirs)) = fewer.first() {
         findings.push(warning(
             format!(
-                "{} topic(s) get fewer replicas than at the source, such as {name} with {ours} in \
-                 place of {theirs}",
+                "{} topic(s) get fewer replicas than at the source, such as {name} with {ours} \
+                 instead of {theirs}",
                 fewer.len()
             ),
             "set replication.factor in the mirror's file before they are created",

@@ -83,7 +83,7 @@ async fn prepare(mirror: &Mirror, order: &Order) -> Result<Choice> {
     let resumed = Vec::from_iter(topics.iter().filter(|topic| topic.note.is_resumed));
     if !resumed.is_empty() {
         warnings.push(format!(
-            "this takes back the promotion of {}; groups that have moved keep their offsets, and ACLs \
+            "this undoes the promotion of {}; groups that have moved keep their offsets, and ACLs \
              and quotas stay as they are",
             listed(resumed.iter().map(|topic| &topic.name))
         ));
@@ -94,14 +94,14 @@ async fn prepare(mirror: &Mirror, order: &Order) -> Result<Choice> {
         if order.is_forced {
             warnings.push(format!("--force overrides this: {loss}"));
         } else {
-            obstacles.add(format!("{loss}; change it, or give --force"));
+            obstacles.add(format!("{loss}; change it, or use --force"));
         }
     }
     obstacles.check()?;
     if absent.is_empty() && order.check(mirror, &topics).is_err() {
         return Err(Error::refusal(
-            "a --topic matches no ordinary topic that both clusters have and the \
-             mirror's file chooses; check both",
+            "a --topic matches no ordinary topic that exists in both clusters and that the \
+             mirror's file selects; check the option and the file",
         ));
     }
     Ok(Choice { offer, topics, absent, logs, warnings })
@@ -232,7 +232,7 @@ async fn check_registry(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
     let mark = settings.get(SCHEMAS).and_then(|entries| value_of(entries, REGISTRY_MARK));
     if mark.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(Error::refusal(
-            "topic _schemas holds this cluster's schema registry; end that with `millrace \
+            "topic _schemas holds this cluster's schema registry; stop the registry with `millrace \
              schemas adopt --undo` first, or leave the topic out with --exclude",
         ));
     }
@@ -256,14 +256,14 @@ async fn check_histories(
         let Some((Logs { here, .. }, why)) = diverged.next() else { continue };
         // Only a later promotion or failover at the source proves that the topic here is out of use (MIRROR-21).
         let remedy = if taken_over.contains(&here.id) {
-            "the source has taken over, and lacks the last records of this topic. Save those that you \
-             need and delete the topic here, and the mirror copies it again; or leave it out with \
-             --exclude"
+            "the source has taken over, but does not have the last records of this topic. Save the \
+             records that you need and delete the topic here, so that the mirror copies it again; \
+             or leave it out with --exclude"
         } else {
-            "this cluster has records that the source lacks, and may be the one in use. Check that the \
-             file has the right direction, or leave the topic out with --exclude"
+            "this cluster has records that the source lacks, and may be the active cluster. Check \
+             that the file has the right direction, or leave the topic out with --exclude"
         };
-        obstacles.add(format!("{here} is no copy of the source ({why}); {remedy}"));
+        obstacles.add(format!("{here} is not a copy of the source ({why}); {remedy}"));
     }
     Ok(compared)
 }
@@ -277,7 +277,8 @@ async fn check_groups(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
             && !groups.standing(group, false).await?.here.is_empty()
         {
             return Err(Error::not_yet(format!(
-                "group {id} reads the topics in this cluster; stop it, or leave it out of groups"
+                "group {id} reads the topics in this cluster; stop it, or remove it from the \
+                 groups setting"
             )));
         }
     }

@@ -71,7 +71,7 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
         }
         Err(error) => {
             let topics = order.survey(mirror).await?.topics;
-            let error = error.advise("the figures are the last known ones");
+            let error = error.advise("showing the last known figures");
             let readiness = from_notes(mirror, order, &topics, error.to_string()).await;
             (topics, readiness)
         }
@@ -87,7 +87,7 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
                 .then(|| format!("the source deleted {skipped} offsets before they were copied")),
             (row.stranded_records > 0).then(|| topic.stranding(row.stranded_records)),
             (topic.note.is_returned && !topic.note.is_back)
-                .then(|| "`return` has not finished; repeat it".to_owned()),
+                .then(|| "`return` has not finished; run it again".to_owned()),
         ];
         readiness.findings.extend(problems.into_iter().flatten().map(|what| warning(topic, &what)));
     }

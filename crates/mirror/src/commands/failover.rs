@@ -26,7 +26,7 @@ pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Resul
         let left_out = mirror.journal.known().await.get::<BTreeMap<String, String>>(LEFT_OUT);
         for name in left_out.unwrap_or_default().keys().filter(|name| order.has(name)) {
             order.warn(format_args!(
-                "topic {name} was no part of the mirror, and lacks the source's records"
+                "topic {name} was not part of the mirror, so it does not have the source's records"
             ));
         }
         Ok(cuts)
@@ -46,7 +46,9 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<Vec<Cut>> {
     let topics = leave_gaps(mirror, chosen).await?;
     order::switch(mirror, &topics, false).await?;
     match offline {
-        Some(error) => Err(error.advise("the topics that have all their leaders take records")),
+        Some(error) => {
+            Err(error.advise("the topics whose partitions all have a leader accept writes"))
+        }
         None => Ok(order::cuts(mirror, &topics).await),
     }
 }

@@ -109,7 +109,8 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<Return> {
     for Journey { here, rest, .. } in journeys.values() {
         if mirror.here.offset(here, Bound::End).await? != rest.end {
             return Err(Error::refusal(format!(
-                "{here} still takes records here; stop its producers, and repeat the command"
+                "{here} is still receiving records here; stop its producers, and run the command \
+                 again"
             )));
         }
     }
@@ -172,7 +173,7 @@ fn check_tombstones(mirror: &Mirror, topic: &Topic) -> Result<()> {
     if topic.tombstones_ms.is_some_and(|kept_ms| age_ms > kept_ms) {
         return Err(Error::refusal(format!(
             "topic {} was promoted more than delete.retention.ms ago, so keys that were deleted \
-             here may stay at the source; give --force, and delete them there",
+             here may stay at the source; use --force, and delete them there",
             topic.name
         )));
     }
@@ -230,7 +231,7 @@ async fn choose(
                 "is in the middle of a failover; finish it with `millrace mirror failover`"
             }
             _ if topic.is_mirror && is_stopped => {
-                "has another history at the source; leave it out with --exclude"
+                "has diverged at the source; leave it out with --exclude"
             }
             _ => return true,
         };
@@ -292,13 +293,13 @@ impl Journey {
         let note = mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
         if source_end < cut || note.state == State::Stopped {
             return Err(Error::refusal(format!(
-                "{there} at the source lacks records before the cut at offset {cut}; \
-                 leave the topic out with --exclude"
+                "{there} at the source is missing records before offset {cut}, where the mirror \
+                 stopped copying; leave the topic out with --exclude"
             )));
         }
         let stranded = Error::refusal(format!(
-            "{there} has other records at the source from offset {cut} on; return \
-             does not mix two histories, so leave the topic out with --exclude"
+            "{there} has different records at the source from offset {cut} on; return cannot merge \
+             diverged logs, so leave the topic out with --exclude"
         ));
         let mut theirs = Reader::new(&mirror.source, &there, cut..source_end);
         let mut ours = Reader::new(&mirror.here, &here, start..end);
@@ -347,8 +348,8 @@ impl Journey {
         let age_ms = mirror.host().clock.wall().get().saturating_sub(oldest_ms);
         if age_ms > limit_ms {
             return Err(Error::refusal(format!(
-                "{} has a record that is {age_ms} ms old, and the source's {key} is {limit_ms}; raise \
-                 that setting there for the time of the return",
+                "{} has a record that is {age_ms} ms old, and the source's {key} is {limit_ms}; \
+                 raise that setting there until the return has finished",
                 self.here
             )));
         }
@@ -460,7 +461,7 @@ impl<'a> Reader<'a> {
         }
         if self.unfetched == wanted {
             return Err(Error::not_yet(format!(
-                "{} gives no whole batch at offset {}",
+                "{} returned no complete batch at offset {}",
                 self.place, wanted.start
             )));
         }

@@ -123,11 +123,11 @@ impl Order {
             .find(|(_, filter)| !topics.iter().any(|topic| filter.matches(&topic.name)))
         {
             Some((text, _)) => Err(Error::refusal(format!(
-                "--topic '{text}' matches no topic of mirror {name}; the file's name is \
-                 the mirror's, and `millrace mirror describe` lists its topics"
+                "--topic '{text}' matches no topic of mirror {name}; the mirror is named after its \
+                 file, and `millrace mirror describe` lists its topics"
             ))),
             None if topics.is_empty() => Err(Error::refusal(format!(
-                "mirror {name} has no topic; `millrace mirror check` says why"
+                "mirror {name} has no topic; `millrace mirror check` shows why"
             ))),
             None => Ok(()),
         }
@@ -150,7 +150,7 @@ impl Patience<'_> {
         }
         if let Some(limit) = self.order.limit.filter(|limit| now - self.began >= *limit) {
             return Err(error.advise(&format!(
-                "gave up after {} ms, and the command can be repeated",
+                "gave up after {} ms; you can run the command again",
                 limit.as_millis()
             )));
         }
@@ -195,7 +195,7 @@ fn filters(option: &str, expressions: &[String]) -> Result<Vec<(String, TopicFil
     let filters = expressions.iter().map(|text| match TopicFilter::new(text) {
         Ok(filter) => Ok((text.clone(), filter)),
         Err(_) => Err(Error::refusal(format!(
-            "{option} '{text}' is no regular expression; '.*' stands for all topics"
+            "{option} '{text}' is not a valid regular expression; use '.*' for all topics"
         ))),
     });
     filters.collect()
@@ -226,7 +226,10 @@ pub async fn switch(mirror: &Mirror, topics: &[Topic], is_mirror: bool) -> Resul
         if here.mirrors_among(&names, Some(&node)).await?.len()
             != if is_mirror { names.len() } else { 0 }
         {
-            return Err(Error::not_yet(format!("broker {} does not know the change yet", node.id)));
+            return Err(Error::not_yet(format!(
+                "broker {} has not applied the change yet",
+                node.id
+            )));
         }
     }
     Ok(())

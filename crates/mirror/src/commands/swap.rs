@@ -25,8 +25,8 @@ pub async fn rehearse(
         let mut patience = order.patience(mirror);
         if patience.insist(|| notes_at_source(mirror, name)).await?.is_none() {
             order.warn(format_args!(
-                "the state of the source's mirror {name} was not checked, which needs Read on its \
-                 topic _mirror-{name}"
+                "the state of the source's mirror {name} was not checked, because that requires \
+                 Read on its topic _mirror-{name}"
             ));
             continue;
         }
@@ -36,17 +36,20 @@ pub async fn rehearse(
         };
         let mut inspection = Inspection::new(&opposite, &scope, Goal::Rehearsal, false);
         let context = format!(
-            "the source's mirror {name} is not ready for the swap; `promote` would say there"
+            "the source's mirror {name} is not ready for the swap; `promote` would report there"
         );
         let found = patience.until_ready(&mut inspection).await;
         let found = found.map_err(|error| error.within(&context))?;
         for finding in found.findings(Level::Warning) {
-            order.warn(format_args!("`promote` of the source's mirror {name} will say: {finding}"));
+            order.warn(format_args!(
+                "`promote` of the source's mirror {name} will report: {finding}"
+            ));
         }
         for row in found.readiness.groups.iter().filter(|row| row.state == "moved") {
             order.warn(format_args!(
-                "group {:?} has run at the source, and goes on from its offsets there, not from \
-                 those here; if that was only a test, call the swap off and delete the group there",
+                "group {:?} has run at the source, so it continues from its offsets there, not \
+                 from its offsets here; if that was only a test, cancel the swap and delete the \
+                 group there",
                 row.group
             ));
         }
@@ -65,7 +68,7 @@ pub async fn undo(mirror: &Mirror, order: &Order) -> Result<Vec<String>> {
     let offer = patience.insist(|| mirror.offer()).await?;
     if let Some(topic) = topics.iter().find(|topic| !offer.follows(topic)) {
         return Err(Error::refusal(format!(
-            "topic {} was promoted at the source meanwhile, so both clusters take records; \
+            "topic {} was promoted at the source in the meantime, so both clusters accept writes; \
              demote it again",
             topic.name
         )));
@@ -101,7 +104,7 @@ async fn choose_demoted(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, V
     });
     if open.is_empty() && survey.topics.is_empty() {
         return Err(Error::refusal(
-            "--topic matches no demoted topic; give the file and the topics of the demotion",
+            "--topic matches no demoted topic; use the same file and topics as for the demotion",
         ));
     }
     Ok((survey.topics, open))

@@ -80,7 +80,7 @@ impl Cursor {
         let epoch = converted.epoch.unwrap_or(0);
         if self.there.epoch < 0 && self.job.newest_epoch.fetch_max(epoch, Ordering::Relaxed) < epoch
         {
-            return Err(Error::not_yet("the source has elected a leader"));
+            return Err(Error::not_yet("the source has elected a new leader"));
         }
         let was_long_behind =
             self.tombstones_ms.is_some_and(|ms| now.get() - note.caught_up_ms > ms);

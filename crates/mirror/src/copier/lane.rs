@@ -216,7 +216,7 @@ impl Lane {
         for Append { keys, outcomes } in std::mem::take(&mut self.appends) {
             let outcomes = match timeout_at(deadline, outcomes).await {
                 Ok(Ok(outcomes)) => outcomes,
-                _ => Err(Error::not_yet("the leader in this cluster is slow to take records")),
+                _ => Err(Error::not_yet("the leader in this cluster is slow to accept records")),
             };
             let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); keys.len()]);
             for (key, outcome) in keys.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_err())
@@ -232,7 +232,7 @@ impl Lane {
         for (key, Seat { cursor, exit }) in &mut self.seats {
             cursor.review(asked, &self.mirror.settings.times);
             if exit.is_closed() || cursor.job.note().state == State::Stopped {
-                leaving.push((key.clone(), Err(Error::refusal("the copy has ended"))));
+                leaving.push((key.clone(), Err(Error::refusal("copying has stopped"))));
             } else if cursor.is_behind != self.is_behind {
                 leaving.push((key.clone(), Ok(())));
             }

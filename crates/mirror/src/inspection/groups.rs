@@ -35,9 +35,15 @@ impl Inspection<'_> {
         for id in ids {
             let Some(listing) = groups.there.get(id) else {
                 let (problem, remedy) = if self.mirror.settings.has_group(id) {
-                    ("the source shows no group", "check the name, and Describe on that group")
+                    (
+                        "the source shows no group",
+                        "check the name, and the Describe permission on that group",
+                    )
                 } else {
-                    ("the mirror does not copy group", "see groups and prefix in its file")
+                    (
+                        "the mirror does not copy group",
+                        "check the groups and prefix settings in the mirror's file",
+                    )
                 };
                 found.add(Level::Obstacle, format!("{problem} {id}"), remedy);
                 continue;
@@ -189,7 +195,7 @@ impl Inspection<'_> {
             found.add(
                 self.level_of_group_trouble(),
                 format!("{beginning}, after the committed offset of group {id}"),
-                "let the group read that far at the source",
+                "let the group read up to that offset at the source",
             );
         }
         if repeated > 0 {
@@ -253,19 +259,19 @@ fn inspect_start(found: &mut Inspected, group: &Group<'_>, is_current: bool) {
         );
     } else if there.is_empty() && !found.has(Level::Pending) {
         let problem = format!("group {id} has no committed offset in the mirror's topics");
-        found.add(Level::Obstacle, problem, "add its topics to the file");
+        found.add(Level::Obstacle, problem, "add the group's topics to the mirror's file");
     } else if is_current {
     } else if group.standing.has_committed {
         found.add(
             Level::Obstacle,
-            format!("group {id} has already run here, so its offsets no longer follow"),
+            format!("group {id} has already run here, so its offsets are no longer copied"),
             "if that was only a test, delete the group here, and it gets the source's offsets again",
         );
     } else if has_failed_over {
         found.add(
             Level::Obstacle,
-            "offsets no longer follow after a failover",
-            format!("group {id} can only go on from the offsets that it has here"),
+            "offsets are no longer copied after a failover",
+            format!("group {id} can only continue from the offsets that it has here"),
         );
     } else {
         found.add(Level::Pending, format!("the offsets of group {id} are not copied yet"), "");
@@ -284,17 +290,18 @@ fn inspect_two_places(found: &mut Inspected, group: &Group<'_>, lag: i64) {
         changed.iter().filter_map(|(key, at)| Some((here.get(*key)?.offset - at.offset).max(0)));
     let effect = match leads.fold(0, i64::saturating_add) {
         0 => String::new(),
-        lead => format!(", and would skip {lead} offsets if it went on here"),
+        lead => format!(", and would skip {lead} offsets if it continued here"),
     };
     let remedy = if group.standing.has_committed {
-        "stop it in one of the two. If the source is the right place, delete the group here, and its \
-         offsets follow again"
+        "stop the group in one of the two clusters. If it should run at the source, delete the \
+         group here, so that its offsets are copied again"
     } else {
-        "stop it in one of the two. It has committed nothing here, so its offsets follow again once \
-         it has no members here"
+        "stop the group in one of the two clusters. It has committed nothing here, so its offsets \
+         are copied again once it has no members here"
     };
     let problem = format!(
-        "group {:?} has run here and no longer follows, but has gone on at the source{effect}",
+        "group {:?} has run here, so its offsets are no longer copied, but it has continued at the \
+         source{effect}",
         group.listing.id
     );
     found.add(Level::Warning, problem, remedy);

@@ -207,8 +207,8 @@ impl Inspection<'_> {
                         "{name} is stale: the copy was behind for longer than delete.retention.ms, \
                          and may keep keys that the source has deleted"
                     ),
-                    "accept that with --force. Otherwise raise delete.retention.ms at the source \
-                     above the time of a whole copy, and leave the topic out for now",
+                    "use --force to accept that risk. Otherwise raise delete.retention.ms at the \
+                     source above the time that a full copy takes, and leave the topic out for now",
                 );
             }
             if status.state >= State::Waiting
@@ -228,7 +228,7 @@ impl Inspection<'_> {
         found.readiness.busy_topics.sort_by_key(|busy| busy.last_record_seconds);
         if let Some((first, reason)) = held_up.first_key_value() {
             let problem =
-                format!("the copy of {} waits ({first}, {reason})", listed(held_up.keys()));
+                format!("the copy of {} is waiting ({first}, {reason})", listed(held_up.keys()));
             found.add(Level::Pending, problem, "");
         }
     }
@@ -279,7 +279,11 @@ impl Inspection<'_> {
             findings.push((Level::Pending, problem));
         }
         for (level, problem) in findings {
-            found.add(level, problem, "transactions must end before their records are copied");
+            found.add(
+                level,
+                problem,
+                "transactions must commit or abort before their records are copied",
+            );
         }
     }
 
@@ -372,7 +376,7 @@ impl Inspection<'_> {
             let problem = format!("the oldest {count} offsets of {name} are only at the source");
             match theirs.get(name).and_then(|entries| topic_settings::is_unlimited(entries)) {
                 Some(true) if !settings.has_own_retention() => {
-                    let remedy = "accept that with --force";
+                    let remedy = "use --force to accept that loss";
                     found.add_cured_by_copy(&topic, self.unless_forced(), problem, remedy);
                 }
                 // With a limit of retention, the borders of segments explain a small difference.

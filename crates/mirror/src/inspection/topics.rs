@@ -18,7 +18,8 @@ impl Inspection<'_> {
         let Mirror { settings, journal, .. } = self.mirror;
         for name in found.offer.echoes.clone() {
             let problem = format!(
-                "{name} is left out, since it is a mirror of this cluster or has the prefix already"
+                "{name} is skipped, because it is a mirror of this cluster or already has the \
+                 prefix"
             );
             found.add(Level::Warning, problem, "");
         }
@@ -53,11 +54,12 @@ impl Inspection<'_> {
             && access::have_ended(self.mirror).await
         {
             let remedy = format!(
-                "if the source's are to apply here again, its revocations too, run `millrace mirror \
+                "to copy them from the source again, including removals, run `millrace mirror \
                  demote --topic {}`",
                 topic.name
             );
-            let problem = "ACLs and quotas no longer follow, since all topics had been promoted";
+            let problem =
+                "ACLs and quotas are no longer copied, because all topics had been promoted";
             found.add(Level::Warning, problem, remedy);
         }
     }
@@ -95,9 +97,9 @@ impl Inspection<'_> {
             found.add(
                 Level::Warning,
                 format!(
-                    "the file no longer chooses {name}, so it stays a mirror and refuses producers"
+                    "the file no longer selects {name}, so it stays a mirror and refuses producers"
                 ),
-                "choose it again, or open it with `millrace mirror failover`",
+                "select it again, or make it writable with `millrace mirror failover`",
             );
         } else if let Some(why) = found.offer.replacement_of(topic).or(stop) {
             found.add_divergence(topic, &why);
@@ -114,7 +116,7 @@ impl Inspection<'_> {
             found.add(
                 if is_promotion { Level::Obstacle } else { Level::Pending },
                 format!("{name} was demoted, and the source has not promoted it yet"),
-                "run `promote` with the file of the other direction, or call the swap off with \
+                "run `promote` with the file of the other direction, or cancel the swap with \
                  `demote --undo`",
             );
         } else {
@@ -138,11 +140,12 @@ impl Inspection<'_> {
             found.add(
                 Level::Warning,
                 format!(
-                    "ACLs and quotas go on following the source while these topics are mirrors: {}",
+                    "ACLs and quotas are still copied from the source while these topics are \
+                     mirrors: {}",
                     listed(staying.iter().map(|topic| &topic.name))
                 ),
-                "what you revoke at the source is revoked here too, so stop the mirror before you close \
-                 the source",
+                "permissions that you revoke at the source are revoked here too, so stop the \
+                 mirror before you lock clients out of the source",
             );
         }
         Ok(())
@@ -197,7 +200,7 @@ impl Inspected {
         self.add_cured_by_copy(
             topic,
             Level::Obstacle,
-            format!("{} cannot follow its source ({why})", topic.name),
+            format!("{} can no longer be copied from its source ({why})", topic.name),
             "this may be the last copy of some records, so keep it with `millrace mirror failover`, \
              or save what you need of it",
         );

@@ -170,17 +170,17 @@ impl Round<'_> {
         mirror.journal.update(&mut note_all).await?;
         for step in overtaken {
             self.starts.clear();
-            self.fail(step.group, Error::not_yet("another process copies offsets too"));
+            self.fail(step.group, Error::not_yet("another process is also copying offsets"));
         }
         for step in steps.iter().filter(|step| step.note.is_moved != step.before.is_moved) {
             let group = &step.group.id;
             if step.note.is_moved {
                 tracing::info!(
                     ?group,
-                    "the group runs here, so its offsets no longer follow the source"
+                    "the group runs here, so its offsets are no longer copied from the source"
                 );
             } else {
-                tracing::info!(?group, "the offsets of the group follow the source again");
+                tracing::info!(?group, "the offsets of the group are copied from the source again");
             }
         }
         let commits =

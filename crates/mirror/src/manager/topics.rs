@@ -16,8 +16,9 @@ use crate::mirror::{Mirror, Offer, POLICY, Survey, TOMBSTONES, Topic, all};
 use crate::side::{for_each, value_of};
 
 /// The remedy for a source that does not show the settings of its topics.
-pub const WITHOUT_SETTINGS: &str = "grant it. If the source's operator does not allow that, state \
-    topic.cleanup.policy and topic.retention.ms in the mirror's file, with one mirror for each kind of topic";
+pub const WITHOUT_SETTINGS: &str = "grant the permission. If the source's operator does not allow \
+                                    that, set topic.cleanup.policy and topic.retention.ms in the \
+                                    mirror's file, and use one mirror for each kind of topic";
 
 /// A mirror that is to be created.
 pub struct Planned {

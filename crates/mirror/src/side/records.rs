@@ -111,7 +111,7 @@ impl Side {
             Some(Fetched::from(data)).filter(|fetched| !fetched.batches.is_empty()).ok_or_else(
                 || {
                     Error::not_yet(format!(
-                        "{place} {} gives no batch at offset {from} yet",
+                        "{place} {} has returned no batch at offset {from} yet",
                         self.label
                     ))
                 },
@@ -153,7 +153,7 @@ impl Side {
             if !answer.unknown_tagged_fields.iter().any(|(tag, _)| tag == restored::RESPONSE_TAG) {
                 let BrokerNode { id, host, port, .. } = leader;
                 return Err(Error::refusal(format!(
-                    "broker {id} at {host}:{port} cannot keep mirrors; all brokers of the \
+                    "broker {id} at {host}:{port} does not support mirrors; all brokers of the \
                      target need this version of Millrace"
                 )));
             }

@@ -59,9 +59,9 @@ impl Inventory {
         (needed > free).then(|| Finding {
             level: if keeps_less { Level::Warning } else { Level::Obstacle },
             problem: format!("the copy needs {}, and only {} are free", size(needed), size(free)),
-            remedy:
-                "add disks or brokers, choose fewer topics, or set topic.remote.storage.enable=true"
-                    .to_owned(),
+            remedy: "add disks or brokers, select fewer topics, or set \
+                     topic.remote.storage.enable=true"
+                .to_owned(),
         })
     }
 
@@ -85,8 +85,9 @@ impl Inventory {
         let free = self.free_bytes.map_or_else(|| "an unknown amount".to_owned(), size);
         let Some(theirs) = theirs else {
             let sentence = format!(
-                "the source does not tell its size, which needs Describe on the cluster; look it up in \
-                 the source's monitoring, and multiply it by the replication factor. Free here: {free}"
+                "the source's size is unknown, because reading it requires Describe on the \
+                 cluster; look it up in the source's monitoring, and multiply it by the \
+                 replication factor. Free here: {free}"
             );
             return self.lines.push(("Size", sentence));
         };
@@ -113,8 +114,8 @@ impl Inventory {
         let names = all.into_iter().map(|(name, _)| name);
         self.topics_not_chosen = names.filter(|name| !settings.has_topic(name)).collect();
         let topics = match self.topics_not_chosen.len() {
-            0 => "all that the mirror's user can see are chosen".to_owned(),
-            count => format!("{count} are not chosen: {}", listed(&self.topics_not_chosen)),
+            0 => "all topics that the mirror's user can see are selected".to_owned(),
+            count => format!("{count} are not selected: {}", listed(&self.topics_not_chosen)),
         };
         self.lines.push(("Topics", topics));
         let schemas = match (has_schemas, settings.has_topic(SCHEMAS)) {
@@ -123,8 +124,8 @@ impl Inventory {
             }
             (true, true) => "_schemas is copied; run `millrace schemas adopt` after its promotion",
             (true, false) => {
-                "_schemas is not chosen, so the schemas will be missing; add it to topics, or keep the \
-                 source's registry"
+                "_schemas is not selected, so the schemas will be missing; add it to topics, or \
+                 keep the source's registry"
             }
             (false, _) => "the source shows no topic _schemas, so no schemas are copied",
         };
