@@ -69,7 +69,7 @@ impl Archive {
             None => Ok(all),
             Some(number) if all.contains(&number) => Ok(vec![number]),
             Some(number) => Err(Failure::new(format!(
-                "{place} has no snapshot {number}; `millrace backup --list` shows those it has"
+                "{place} has no snapshot {number}; `millrace backup --list` lists the snapshots"
             ))),
         }
     }
@@ -104,7 +104,7 @@ impl Archive {
         &self,
         file: &DataFile,
     ) -> Result<Result<Bytes, String>, Failure> {
-        snapshot_of(&file.key).ok_or_else(|| self.fault(&file.key, "is no file of a backup"))?;
+        snapshot_of(&file.key).ok_or_else(|| self.fault(&file.key, "is not a backup file"))?;
         let Some(content) = self.store.read(&file.key).await? else {
             return Ok(Err("is missing".to_owned()));
         };
@@ -128,7 +128,8 @@ impl Archive {
         if is_next && self.store.create(&key, manifest.encode()).await? {
             return Ok(());
         }
-        Err(self.fault(&key, "was written by another backup meanwhile; run one at a time"))
+        Err(self
+            .fault(&key, "was written by another backup in the meantime; run one backup at a time"))
     }
 
     /// Deletes the snapshots before `newest` that are not among `spared`, then the files that the
@@ -148,7 +149,7 @@ impl Archive {
                 Ok(manifest) => manifest.files().for_each(|file| _ = unused.remove(&file.key)),
                 Err(why) if snapshot == newest => return Err(why),
                 Err(why) => {
-                    eprintln!("Note: {why}, so no file that it may name is deleted.");
+                    eprintln!("Note: {why}, so no file that it may refer to is deleted.");
                     unused.retain(|key| snapshot_of(key) > Some(snapshot));
                 }
             }
@@ -227,6 +228,6 @@ mod tests {
         let _held = archive.store.lock().unwrap();
         assert!(archive.store.lock().err().unwrap().message.contains("another backup"));
         let outside = DataFile { key: "../x".to_owned(), ..DataFile::default() };
-        assert!(archive.batches(&outside).await.unwrap_err().message.contains("no file of"));
+        assert!(archive.batches(&outside).await.unwrap_err().message.contains("not a backup file"));
     }
 }

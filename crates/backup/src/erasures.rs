@@ -46,8 +46,8 @@ pub fn warnings(snapshot: &Manifest, later: &Erasures) -> Vec<String> {
     let warning = |(name, latest): (&String, &String)| {
         let id = latest.trim_start_matches(OPEN);
         format!(
-            "keys were erased from {name} after this snapshot began, last by erasure {id}. Their \
-             records come back; erase those keys again"
+            "keys were erased from {name} after this snapshot began, last by erasure {id}. The \
+             restore brings their records back; erase those keys again"
         )
     };
     erased.map(warning).collect()

@@ -49,7 +49,7 @@ pub async fn positions(
     is_shared: bool,
 ) -> Result<Vec<Position>, Failure> {
     let read = if is_shared { fetch_shared(cluster, id).await } else { fetch(cluster, id).await };
-    read.map_err(cannot(format!("read the positions of group {id}")))
+    read.map_err(cannot(format!("read the committed offsets of group {id}")))
 }
 
 /// Whether these are the positions of a share group.
@@ -93,7 +93,7 @@ pub fn complete_queues(manifest: &mut Manifest) {
 /// Commits all positions.
 pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Failure> {
     let commits = groups.iter().map(async |(id, positions)| {
-        let failed = cannot(format!("restore the positions of group {id}"));
+        let failed = cannot(format!("restore the committed offsets of group {id}"));
         let committed = if is_shared(positions) {
             let starts = positions.iter().map(|position| {
                 ((position.topic.clone(), position.partition), Offset(position.offset))
@@ -136,7 +136,7 @@ async fn fetch(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, Clien
         answer.groups.first().map_or(0, |group| group.error_code)
     });
     let (_, answer) = asked.await?;
-    ClientError::check_list(&answer.unknown_tagged_fields, "positions")?;
+    ClientError::check_list(&answer.unknown_tagged_fields, "committed offsets")?;
     let mut positions = Vec::new();
     for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
         for found in topic.partitions {

@@ -66,7 +66,7 @@ impl Leader<'_> {
                 return Ok(batches.and_then(|bytes| first_header(&bytes)));
             }
             if !stall.pause(self.cluster).await {
-                let message = Some(format!("the leader sends no batch at offset {}", end - 1));
+                let message = Some(format!("the leader returned no batch at offset {}", end - 1));
                 return Err(ClientError::Broker { code: ErrorCode::RequestTimedOut, message });
             }
         }

@@ -48,16 +48,16 @@ pub struct RestoreArgs {
     accept_loss: bool,
     #[command(flatten)]
     selection: Selection,
-    /// Only the positions of the groups whose whole id matches; may be repeated
+    /// Restore only the committed offsets of groups whose whole id matches; may be repeated
     #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
     group: Vec<Pattern>,
-    /// Only set the positions of groups, in topics that exist
+    /// Restore only the committed offsets of groups, for topics that already exist
     #[arg(long, conflicts_with_all = ["skip", "replication_factor", "config"])]
     groups_only: bool,
-    /// Restore a topic, and the positions in it, under another name; may be repeated
+    /// Restore a topic and its committed offsets under another name; may be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = Rename::parse)]
     rename: Vec<Rename>,
-    /// The replicas of each partition [default: as in the backup]
+    /// The replication factor of the restored topics [default: as in the backup]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// A setting for all restored topics, overriding the value in the backup; may be repeated
@@ -98,7 +98,7 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     if omits_schemas && !args.groups_only && !Box::pin(is_saved_cluster(cluster, &manifest)).await?
     {
         eprintln!(
-            "Note: _schemas is not restored. Records that name a schema are read correctly only with \
+            "Note: _schemas is not restored. Records with a schema id are read correctly only with \
              the registry of the saved cluster, or a copy of it."
         );
     }

@@ -63,7 +63,7 @@ pub struct BackupArgs {
     /// data
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
-    /// For how long the snapshots from before the deletion of a topic are kept
+    /// How long to keep the snapshots that were taken before a topic was deleted
     #[arg(long, value_name = "DAYS", default_value_t = KEEP_LOST_DAYS)]
     keep_lost_days: u32,
     /// Confirm that data missing from this snapshot was deleted on purpose, so that older snapshots
@@ -72,13 +72,13 @@ pub struct BackupArgs {
     accept_loss: bool,
     #[command(flatten)]
     stages: Stages,
-    /// How long to wait for the end of transactions that are open at the start
+    /// How long to wait for transactions that are open when the backup starts
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     transaction_wait_ms: u32,
-    /// Save nothing; list the snapshots, or the partitions of one
+    /// List the snapshots, or the partitions of one snapshot, instead of taking a backup
     #[arg(long, group = "reads", conflicts_with_all = OF_SAVING)]
     list: bool,
-    /// Save nothing; check every file of all snapshots, or of one
+    /// Check every file of all snapshots, or of one snapshot, instead of taking a backup
     #[arg(long, group = "reads", conflicts_with_all = OF_SAVING)]
     verify: bool,
     /// The snapshot to list or verify
@@ -205,7 +205,7 @@ async fn previous(
         match archive.manifest_or_damage(*snapshot).await? {
             Ok(other) if other.cluster_id != cluster_id => {
                 return Err(Failure::new(format!(
-                    "{} holds backups of cluster {}, not of {cluster_id}; choose another place",
+                    "{} holds backups of cluster {}, not of {cluster_id}; choose another location",
                     args.place.url, other.cluster_id
                 )));
             }
@@ -222,7 +222,7 @@ async fn previous(
 async fn check_files(archive: &Archive, manifest: &mut Manifest, own: &str) -> Result<(), Failure> {
     let inventory = Inventory::of(archive).await?;
     if let Some((key, why)) = inventory.faults(manifest).pop_first() {
-        let advice = "check the store, and that no other backup runs";
+        let advice = "check the backup location, and that no other backup is running";
         return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
     }
     let now_ms = manifest.began_ms;
@@ -239,12 +239,15 @@ fn report(args: &BackupArgs, snapshot: u32, manifest: &Manifest, new_bytes: u64,
         } else {
             format!("for {} day(s) after the loss", args.keep_lost_days)
         };
-        eprintln!("WARN: snapshot {snapshot} lacks {loss}; --keep spares that one {until}.");
+        eprintln!(
+            "WARN: snapshot {snapshot} lacks {loss}; --keep does not delete that older snapshot \
+             {until}."
+        );
     }
     if !losses.is_empty() && manifest.topics.values().any(|topic| topic.erasure.is_some()) {
         eprintln!(
-            "WARN: a spared snapshot keeps the records that were erased after it; a backup with \
-             --accept-loss lets it go."
+            "WARN: a snapshot that is kept because of a loss still contains records that were \
+             erased later; a backup with --accept-loss allows its deletion."
         );
     }
     let topics = manifest.topics.len();

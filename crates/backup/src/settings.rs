@@ -169,7 +169,7 @@ pub async fn save(cluster: &ClusterClient, manifest: &mut Manifest) -> Result<()
             Err(error) => error.to_string(),
         };
         if !names.is_empty() {
-            manifest.not_saved.push(format!("the settings of broker {id} alone ({names})"));
+            manifest.not_saved.push(format!("the per-broker settings of broker {id} ({names})"));
         }
     }
     Ok(())
@@ -230,7 +230,7 @@ async fn note_changes(
         let value = &manifest.settings[label][""][*key];
         let before = present.iter().find(|entry| entry.name == *key);
         let before = before.and_then(|entry| entry.value.as_deref()).unwrap_or("no value");
-        eprintln!("Note: the cluster gets the backup's {key}={value}, in place of {before}.");
+        eprintln!("Note: the cluster gets the backup's {key}={value}, instead of {before}.");
     }
     Ok(())
 }

@@ -29,10 +29,10 @@ pub struct StoreArguments {
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Source {
-    /// Variables and options only
+    /// Use only environment variables and options
     #[default]
     Keys,
-    /// Also the identity of this machine or pod, which may ask the cloud's metadata address
+    /// Also use the identity of this machine or pod, which may contact the cloud's metadata service
     Machine,
 }
 
@@ -95,7 +95,7 @@ impl Store {
             let folder = Arc::new(Folder::new(host, std::path::absolute(path)?));
             (folder.clone(), Some(folder))
         } else {
-            return Err(Failure::new("a folder takes no --store-option"));
+            return Err(Failure::new("--store-option cannot be used with a directory"));
         };
         Ok(Store { objects, folder, clock: host.clock.clone(), is_waiting: AtomicBool::new(false) })
     }
@@ -111,7 +111,7 @@ impl Store {
         let Some(folder) = &self.folder else { return Ok(None) };
         let locked = folder.lock().map_err(|error| match error.kind() {
             ErrorKind::WouldBlock => {
-                io::Error::other("another backup is running; wait for its end")
+                io::Error::other("another backup is running; wait until it has finished")
             }
             _ => error,
         });
@@ -129,7 +129,7 @@ impl Store {
     /// Writes a new object durably, whole or not at all. False if another object has the key.
     pub async fn create(&self, key: &str, content: Bytes) -> Result<bool, Failure> {
         if content.len() > millrace_objects::limits::MAX_OBJECT_BYTES {
-            let why = "it is too large; divide the topics among several places";
+            let why = "it is too large; divide the topics among several backup locations";
             return Err(cannot(format!("write {}", self.name(key)))(why));
         }
         self.patiently(|| self.objects.create(key, content.clone())).await.map_err(failed)

@@ -64,10 +64,10 @@ fn lost_records_are_noticed(cluster: &mut Cluster) {
     backup(cluster, "Saved snapshot 1");
     delete(cluster, "other");
     create(cluster, "other", 1, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
-    backup(cluster, "other-0 from its start, because its topic was deleted and made anew");
+    backup(cluster, "other-0 from its start, because its topic was deleted and created again");
     assert_eq!(skip(cluster, "events", 0..10), ErrorCode::None);
     delete_before(cluster, "events", 10);
-    backup(cluster, "offsets 0 to 9 were deleted before a backup had them");
+    backup(cluster, "offsets 0 to 9 were deleted before a backup saved them");
 
     // The broker goes back to an earlier state, and gets other records at the same offsets.
     let data = cluster.node(1).data().to_owned();

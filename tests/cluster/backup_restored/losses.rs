@@ -37,7 +37,8 @@ fn poorer_snapshots_displace_no_fuller_one() {
         succeeds(millrace(cluster, &format!("backup saved --keep 1{more}")), expected)
     };
     nightly(&cluster, "", "Saved snapshot 1");
-    let narrow = "lacks topic scratch of snapshot 1; --keep spares that one until a backup with";
+    let narrow = "lacks topic scratch of snapshot 1; --keep does not delete that older snapshot \
+                  until a backup with";
     nightly(&cluster, " --exclude scratch --keep-lost-days 0", narrow);
     nightly(&cluster, " --topic orders", "lacks topic payments of snapshot 2");
     assert_eq!(snapshots(&cluster), [1, 2, 3]);
@@ -47,7 +48,11 @@ fn poorer_snapshots_displace_no_fuller_one() {
     assert!(!nightly(&cluster, "", "Deleted 3 old").contains("lacks"));
 
     delete(&cluster, "scratch");
-    nightly(&cluster, "", "lacks topic scratch of snapshot 4; --keep spares that one for 30 day");
+    nightly(
+        &cluster,
+        "",
+        "lacks topic scratch of snapshot 4; --keep does not delete that older snapshot for 30 day",
+    );
     nightly(&cluster, "", "Deleted 1 old");
     assert_eq!(snapshots(&cluster), [4, 6]);
     fails(millrace(&cluster, beside), "6, lacks topic scratch of snapshot 4");

@@ -73,7 +73,8 @@ impl TargetLog<'_> {
     }
 
     async fn append_all(&self, progress: &Progress) -> Result<(), Failure> {
-        let mixed = || Failure::new("another client wrote to it; stop that, and delete the topic");
+        let mixed =
+            || Failure::new("another client wrote to it; stop that client, and delete the topic");
         let mut end = self.position().await?.ok_or_else(mixed)?;
         let mut uncounted = self.layout.saved.files.iter().peekable();
         let mut stall = Stall::default();
@@ -123,7 +124,7 @@ impl TargetLog<'_> {
         };
         let piece = self.layout.piece(number, &self.archive.batches(file).await?);
         piece.ok_or_else(|| {
-            self.archive.fault(&file.key, "has other batches than its manifest says")
+            self.archive.fault(&file.key, "has different batches than its manifest lists")
         })
     }
 }

@@ -37,13 +37,13 @@ pub async fn fit_to_logs(
     let mut absent = set_of(needed.keys().map(|(topic, _)| *topic));
     absent.retain(|topic| !existing.contains(*topic));
     for topic in &absent {
-        eprintln!("Note: topic {topic} does not exist, so the positions in it are left out.");
+        eprintln!("Note: topic {topic} does not exist, so its committed offsets are not restored.");
     }
     needed.retain(|(topic, _), _| !absent.contains(topic));
     if needed.is_empty() {
         return Err(Failure::new(
-            "the snapshot has no committed offset for the chosen topics of this cluster; \
-             restore the topics first, or choose other ones",
+            "the snapshot has no committed offset for the selected topics of this cluster; restore \
+             the topics first, or choose other ones",
         ));
     }
     let checks = needed.into_iter().map(async |((topic, index), offset)| {
@@ -114,7 +114,7 @@ pub async fn check_groups(cluster: &ClusterClient, saved: &Groups) -> Result<(),
         let problem = if !IDLE_STATES.contains(&group.state.as_str()) {
             "has members; stop its members first"
         } else if group.is_share() != groups::is_shared(positions) {
-            "is of another type than in the snapshot; delete it first"
+            "has a different type than in the snapshot; delete it first"
         } else {
             continue;
         };

@@ -21,7 +21,9 @@ impl Rename {
     /// Reads `OLD=NEW`.
     pub fn parse(text: &str) -> Result<Rename, &'static str> {
         match text.split_once('=') {
-            Some((_, new)) if INTERNAL.contains(&new) => Err("that name is of an internal topic"),
+            Some((_, new)) if INTERNAL.contains(&new) => {
+                Err("that is the name of an internal topic")
+            }
             Some((old, new)) if !old.is_empty() && !new.is_empty() => {
                 Ok(Rename { old: old.to_owned(), new: new.to_owned() })
             }
@@ -53,7 +55,7 @@ pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure>
     for Rename { old, new } in renames {
         let mut topic = manifest.topics.remove(old).ok_or_else(|| {
             Failure::new(format!(
-                "--rename {old}={new} names no chosen topic, or one a second time"
+                "--rename {old}={new} refers to a topic that is not selected, or is already renamed"
             ))
         })?;
         // Under another name, the topic of the schema registry is an ordinary one.
@@ -117,8 +119,8 @@ mod tests {
         for (renames, expected) in [
             (&["a=b"][..], "two topics"),
             (&["a=c", "b=c"], "two topics"),
-            (&["a=c", "a=d"], "a second time"),
-            (&["x=c"], "no chosen topic"),
+            (&["a=c", "a=d"], "already renamed"),
+            (&["x=c"], "not selected"),
             (&["a=__consumer_offsets"], "internal"),
             (&["a="], "OLD=NEW"),
         ] {

@@ -195,7 +195,11 @@ impl Target<'_> {
             }
         }
         if !is_held {
-            eprintln!("Note: topic {} ends as in the backup, and stays as it is.", self.name);
+            eprintln!(
+                "Note: topic {} already has the same end offsets as the backup, so it is left \
+                 unchanged.",
+                self.name
+            );
         }
         Ok(!is_held)
     }
@@ -328,7 +332,7 @@ impl Target<'_> {
         let time = present.value("retention.ms").parse().unwrap_or(0_i64).saturating_sub(HELD_MS);
         if time != self.began_ms && (1..MAX_TIME_MS).contains(&time) {
             return Err(Failure::new(format!(
-                "topic {name} is being restored from the snapshot of {}; name that one with \
+                "topic {name} is being restored from the snapshot of {}; select that snapshot with \
                  --snapshot, or delete the topic",
                 Timestamp(time).to_utc()
             )));

@@ -144,7 +144,7 @@ impl Interrupted {
         is_full: bool,
     ) -> Result<Interrupted, Failure> {
         let mut pages = pages(archive, snapshot).await.unwrap_or_else(|why| {
-            eprintln!("Note: {why}. What an interrupted backup has left is copied again.");
+            eprintln!("Note: {why}. The data left by an interrupted backup is copied again.");
             Vec::new()
         });
         pages.retain(|page| page.is_full || !is_full);

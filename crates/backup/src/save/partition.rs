@@ -131,7 +131,7 @@ pub async fn save(
         let start = leader.start().await?;
         let end = copier.saved.end;
         let why = if start > end {
-            format!("offsets {end} to {} were deleted before a backup had them", start - 1)
+            format!("offsets {end} to {} were deleted before a backup saved them", start - 1)
         } else {
             let difference = difference.unwrap_or(Difference::Truncated);
             run.note_difference(leader, difference);
@@ -237,8 +237,8 @@ impl Copier<'_> {
                 stall = Stall::default();
             } else if !stall.pause(self.leader.cluster).await {
                 return Err(Failure::new(format!(
-                    "its leader sends no batch at offset {from}; if the topic has a tier, \
-                     check the object store"
+                    "its leader returned no batch at offset {from}; if the topic has a tier, check \
+                     the object store"
                 )));
             }
             if self.buffer.len() >= FILE_BYTES {

@@ -208,7 +208,7 @@ async fn resumed(
         previous.faults.as_ref().is_some_and(|faults| faults.contains_key(&file.key))
     };
     let why = match run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms) {
-        _ if run.interrupted.is_outdated(topic, leader.index) => "keys were erased since",
+        _ if run.interrupted.is_outdated(topic, leader.index) => "keys were erased in the meantime",
         None => "it is older than its delete.retention.ms",
         Some(saved) if saved.files.iter().any(is_damaged) => "it builds on a damaged file",
         Some(saved) if partition::has_changed(leader, topic, saved).await? => "the log has changed",
@@ -258,7 +258,7 @@ fn obstacle(
     age_ms: i64,
 ) -> Option<String> {
     if before.id != topic.id {
-        return Some("its topic was deleted and made anew".to_owned());
+        return Some("its topic was deleted and created again".to_owned());
     }
     if erasures::is_outdated(before.erasure.as_ref(), topic.erasure.as_ref()) {
         return Some("keys were erased from its topic".to_owned());

@@ -62,7 +62,7 @@ fn a_list_that_lacks_entries_does_not_pass_for_whole() {
 
     // The node remembers a failure for a second, so each step fails what the step before did.
     set((&["second", r#""requestApiKey":9"#], FAILED));
-    node.check(backup, 1, &["the list of positions is incomplete"]);
+    node.check(backup, 1, &["the list of committed offsets is incomplete"]);
     set((&["second"], FAILED));
     for line in [backup, drain] {
         node.check(line, 1, &["the list of topics is incomplete", "opa.authorizer.url"]);
