@@ -26,7 +26,7 @@ fn all_brokers_stopped_at_once() {
     assert_eq!(state(&run), before);
     for id in run.cluster.ids() {
         let log = run.cluster.node(id).output();
-        for words in ["fencing", "no majority answers", "log directory is slow"] {
+        for words in ["fencing", "cannot reach a majority of the voters", "log directory is slow"] {
             assert!(!log.contains(words), "node {id} logged {words:?}:\n{log}");
         }
     }

@@ -161,7 +161,7 @@ fn in_a_restart_of_all_it_waits_for_the_third_controller() {
     [3, 1].into_iter().for_each(|id| cluster.node_mut(id).start());
     wait::until("node 3 to wait", MINUTE, || {
         let said = cluster.node(3).output();
-        if said.contains("waits until another controller answers") { Ok(()) } else { Err(said) }
+        if said.contains("waits until another controller responds") { Ok(()) } else { Err(said) }
     });
     cluster.node_mut(2).start();
     expect_refusal(&mut cluster, 3, &own);

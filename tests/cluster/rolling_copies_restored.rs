@@ -210,10 +210,10 @@ fn they_start_together_or_one_after_the_other() {
         restore(&mut cluster);
         let newer = first.max(second);
         start(&mut cluster, &[first, second]);
-        wait_until_logged(&cluster, newer, "waits until another controller answers");
+        wait_until_logged(&cluster, newer, "waits until another controller responds");
         cluster.kill(newer);
         start(&mut cluster, &[newer]);
-        wait_until_logged(&cluster, newer, "waits until another controller answers");
+        wait_until_logged(&cluster, newer, "waits until another controller responds");
         start(&mut cluster, &[third]);
         expect_restored(&mut cluster, &copies);
     }

@@ -16,7 +16,7 @@ const CONTROLLERS: [i32; 3] = [1, 2, 3];
 pub fn expect_no_fence(cluster: &Cluster) {
     for id in CONTROLLERS {
         let output = cluster.node(id).output();
-        let fence = output.lines().find(|line| line.contains("brokers whose session is over"));
+        let fence = output.lines().find(|line| line.contains("brokers whose session has expired"));
         assert_eq!(fence, None, "in the log of controller {id}");
     }
 }
