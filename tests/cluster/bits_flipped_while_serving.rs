@@ -157,7 +157,7 @@ fn a_replica_without_others_serves_what_is_sound() {
 
     let doctor = |cluster: &Cluster| cluster.tool_output("doctor").unwrap_or_else(|said| said);
     wait::until("doctor to name the damage", MINUTE, || match doctor(&cluster) {
-        said if said.contains("put the files back from a copy and restart") => Ok(()),
+        said if said.contains("restore the files from a copy and restart") => Ok(()),
         said => Err(said),
     });
     cluster.stop(1);

@@ -36,7 +36,7 @@ fn broker_drained() {
     fail(cluster, "broker drain 9 --yes", "no broker 9");
     fail(cluster, "broker drain 3 4 5 --yes", "Too few brokers");
     fail(cluster, "broker drain 4", "Nothing was moved");
-    fail(cluster, "rebalance --undo --yes", "no way back");
+    fail(cluster, "rebalance --undo --yes", "no rollback plan");
 
     interrupted(cluster);
     wait_at_rest(cluster, |replicas| replicas == first);
@@ -60,7 +60,7 @@ fn interrupted(cluster: &Cluster) {
     drain.wait_output("Moved 0 of 6 partitions", MINUTE);
     assert_eq!(throttles(cluster).len(), 2 * 5, "four brokers and the topic");
     fail(cluster, ENDLESS, "Another command is using");
-    fail(cluster, "rebalance --yes", "is being moved already");
+    fail(cluster, "rebalance --yes", "is already being reassigned");
     fail(cluster, "cluster unregister --id 4", "still has 6 replica(s)");
     fail(cluster, "topics --create --topic new --replica-assignment 4", "cordoned");
     let topic = NewTopic {

@@ -232,7 +232,7 @@ fn with_two_wrong_nodes_the_replaced_copy_stays_and_is_named() {
     let expect_warning = |cluster: &Cluster| {
         cluster.wait_in_sync("orders", MINUTE);
         wait::until("doctor to name the loss", MINUTE, || match findings(cluster) {
-            said if said.contains("the leader lacks them") => Ok(()),
+            said if said.contains("the leader does not have them") => Ok(()),
             said => Err(said),
         });
     };

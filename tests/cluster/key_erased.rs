@@ -144,7 +144,7 @@ fn key_erased() {
     }
     let order = format!("erase --topic {TIERED}|{INDEXED} --key {KEY} --yes --wait 0");
     let ordered = cluster.tool_output(&order).expect("the order is accepted");
-    let id = ordered.split("Ordered erasure ").nth(1).and_then(|rest| rest.split('.').next());
+    let id = ordered.split("Started erasure ").nth(1).and_then(|rest| rest.split('.').next());
     let status = format!("erase --status {}", id.expect("the id is printed"));
     wait::until("the order to wait for broker 3 alone", MINUTE, || {
         let text = cluster.tool_output(&status).expect_err("the order is not complete");

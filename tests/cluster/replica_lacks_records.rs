@@ -157,8 +157,8 @@ fn replicas_that_lack_records_are_named_and_healed() {
     let expected = [
         "two-0: copying the replica of broker 1 again, from broker 3.",
         "two-0: copying the replica of broker 2 again, from broker ",
-        "each-0: not repaired: each replica that could be copied from lacks something",
-        "forgotten-0: not repaired: the records do not show which replica is right",
+        "each-0: not repaired: every replica that could be the source is missing records",
+        "forgotten-0: not repaired: the records do not show which replica is correct",
         "2 damaged, 5 repaired, 0 incomplete",
     ];
     verify(&cluster, "--repair", 1, &expected);
@@ -247,7 +247,12 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);
-    verify(&cluster, "--repair --once-compacted one", 1, &["name the right broker with --trust"]);
+    verify(
+        &cluster,
+        "--repair --once-compacted one",
+        1,
+        &["specify the correct broker with --trust"],
+    );
     let expected = ["broker 2 lacks 1 acknowledged record(s) within offsets 0", "from broker 3"];
     verify(&cluster, "--repair", 0, &expected);
     expect_healed(&cluster, "one", &whole);

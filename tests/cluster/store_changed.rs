@@ -52,7 +52,7 @@ fn a_broker_with_the_former_store_uploads_nothing() {
         .unwrap();
     cluster.wait_partitions("orders", "broker 1 to lead", MINUTE, |all| all[0].leader == Some(1));
     produce(&cluster, 20..30);
-    wait_said(&cluster, "doctor", "the store of broker 1 is not this cluster's");
+    wait_said(&cluster, "doctor", "the object store of broker 1 does not belong to this cluster");
     assert_eq!(objects(&old), before);
     wait_said(&cluster, "get-offsets --topic orders --time latest-tiered", "orders:0:19\n");
 

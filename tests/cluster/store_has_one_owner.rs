@@ -128,7 +128,7 @@ impl Site {
         }
         self.cluster.start_all();
         self.cluster.wait_in_sync("orders", MINUTE);
-        wait_said(&self.cluster, "doctor", "this cluster does not own its store");
+        wait_said(&self.cluster, "doctor", "this cluster does not own its object store");
     }
 }
 
@@ -144,7 +144,7 @@ fn a_clone_changes_no_object_and_cannot_take_a_store_that_is_in_use() {
     clone.start_all();
     clone.wait_in_sync("orders", MINUTE);
     produce(&clone, 100..110);
-    wait_said(&clone, "doctor", "this cluster does not own its store");
+    wait_said(&clone, "doctor", "this cluster does not own its object store");
     clone.tool_output("topics delete orders").expect("the topic exists");
     let refusal = clone.tool_output("tier adopt --yes").expect_err("the original runs");
     assert!(refusal.contains("another copy of this cluster is running"), "{refusal}");
@@ -161,7 +161,7 @@ fn a_cluster_that_is_put_back_adopts_the_newest_objects() {
     let mut site = Site::start(3, "1:2:3");
     site.put_back();
     let said = site.cluster.tool_output("tier adopt --yes").expect("the other copy has stopped");
-    assert!(said.contains("has gone on") && said.contains("adopted: 1"), "{said}");
+    assert!(said.contains("has newer records") && said.contains("adopted: 1"), "{said}");
     site.cluster.wait_in_sync("orders", MINUTE);
     upload(&site.cluster, 20..30, 30);
     wait::until("doctor's finding to go", MINUTE, || {
@@ -208,7 +208,7 @@ fn brokers_that_cannot_find_the_store_keep_their_records() {
     create(&cluster, "1:2:3");
     produce(&cluster, 0..20);
     // The store of broker 1 has the identity, but no other broker confirms it.
-    wait_said(&cluster, "doctor", "the store of brokers 1, 2, 3");
+    wait_said(&cluster, "doctor", "the object store of brokers 1, 2, 3");
     cluster.kill(1);
     expect_numbers(&cluster, 0..20);
 }
@@ -302,15 +302,15 @@ fn a_new_cluster_attaches_the_topics_of_one_that_is_gone() {
     site.stop();
     new.tool_output("topics create orders").expect("the topic is new");
     let refusal = new.tool_output(attach).expect_err("the name is taken");
-    assert!(refusal.contains("other topics with the names orders"), "{refusal}");
+    assert!(refusal.contains("different topics with the names orders"), "{refusal}");
     new.tool_output("topics delete orders").expect("the topic exists");
     wait_said(&new, attach, "Attached orders");
     new.wait_in_sync("orders", MINUTE);
     upload(&new, 20..30, 30);
-    wait_said(&new, attach, "has no topic that this cluster lacks");
+    wait_said(&new, attach, "has no topic that is missing from this cluster");
 
     site.cluster.start_all();
-    wait_said(&site.cluster, "doctor", "this cluster does not own its store");
+    wait_said(&site.cluster, "doctor", "this cluster does not own its object store");
     new.kill(new.leader_of("orders", 0));
     expect_numbers(&new, 0..30);
 }
@@ -335,7 +335,7 @@ fn one_missing_object_costs_an_adoption_no_other() {
         fs::write(path, content).expect("the folder is ours");
     }
     let said = site.cluster.tool_output("tier adopt --yes").expect_err("an object is missing");
-    assert!(said.contains("lacks 1 object(s) of orders-0"), "{said}");
+    assert!(said.contains("is missing 1 object(s) of orders-0"), "{said}");
     wait_said(&site.cluster, "get-offsets --topic orders", "orders:0:40\n");
     wait_said(&site.cluster, "consume orders --partition 0 --offset 39 --max-messages 1", "39\n");
 }

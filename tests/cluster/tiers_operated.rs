@@ -98,9 +98,10 @@ fn doctor_names_what_holds_uploads_back_until_it_is_mended() {
         Tiered::start_with(with_faults(Options::three().default_times(), folder.path()));
     tiered.write(1, 100);
     let patient = &mut tiered.patient;
-    for (fault, check, advice) in
-        [("denied", "store-denied", "allow reading"), ("down", "store-down", "check the store")]
-    {
+    for (fault, check, advice) in [
+        ("denied", "store-denied", "grant permission to read"),
+        ("down", "store-down", "check the object store"),
+    ] {
         let switch = patient.switch(folder.path(), fault, patient.cluster.leader_of("events", 0));
         fs::write(&switch, "").unwrap();
         patient.run("seq 100 | millrace produce events $AT");
@@ -113,7 +114,9 @@ fn doctor_names_what_holds_uploads_back_until_it_is_mended() {
     patient.run(&format!("{alter}=1"));
     patient.options = "--max-delay 1";
     patient.run("seq 100 | millrace produce events $AT; millrace doctor $AT --max-delay 1 | grep uploads-behind");
-    assert!(patient.follow(&patient.find("uploads-behind", "raise the rate")).contains(rate));
+    assert!(
+        patient.follow(&patient.find("uploads-behind", "raise the upload rate")).contains(rate)
+    );
     patient.run(&format!("{alter}=100000000"));
     patient.expect_health();
 }

@@ -49,8 +49,8 @@ fn unclean_election_ordered() {
 
     let [finding] = &set_aside(&cluster)[..] else { panic!("{:?}", set_aside(&cluster)) };
     assert_eq!(finding["severity"], "warning");
-    let problem = "broker 4 has set aside offsets 1 to 1 of partition torn-0: they were committed, \
-                   and the leader lacks them";
+    let problem = "broker 4 has set aside offsets 1 to 1 of partition torn-0: the records were \
+                   committed, but the leader does not have them";
     assert_eq!(finding["problem"], problem);
     let advised = finding["steps"][0]["commands"][0].as_str().expect("a command");
     let binary = cluster.tool("doctor").get_program().to_string_lossy().into_owned();

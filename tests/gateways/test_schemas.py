@@ -179,7 +179,7 @@ def test_adoption_skips_the_ids_that_retention_may_have_taken(alone: Node) -> No
     alone.tool("topics create _schemas")
     alone.tool("produce _schemas", "lost\n")
     alone.tool("delete-records --offset-json-file /dev/stdin", '{"partitions": [{"topic": "_schemas", "partition": 0, "offset": 1}]}')
-    assert re.search("(?s)before offset 1 are gone.*lacks cleanup.policy=compact", alone.tool("schemas adopt --dry-run"))
+    assert re.search("(?s)before offset 1 are gone.*does not have cleanup.policy=compact", alone.tool("schemas adopt --dry-run"))
     alone.tool("configs --alter --topic _schemas --add-config cleanup.policy=compact")
     assert "much higher ids" in alone.tool("schemas adopt")
     assert alone.port.ok("POST", "/subjects/new/versions", TEXT)["id"] > 10_000
@@ -196,7 +196,7 @@ def test_the_topic_of_another_registry_is_adopted_once_that_has_stopped(alone: N
     exchange(alone.broker.port, 10, 0, False, b"\0\1g")
     join = b"\0\1g\0\1\0\0\0\0\0\2sr\0\0\0\1\0\2v0\0\0\0\0"
     joined = until("a member", lambda: (reply := exchange(alone.broker.port, 11, 0, False, join)).startswith(b"\0\0") and reply)
-    assert "still runs" in alone.tool("schemas adopt", status=1)
+    assert "is still running" in alone.tool("schemas adopt", status=1)
     assert "offset 1 is skipped" in alone.tool("schemas adopt --dry-run")
     exchange(alone.broker.port, 13, 0, False, b"\0\1g" + joined[10:12 + joined[11]])
     assert "Adopted 1 subject(s)" in alone.tool("schemas adopt")

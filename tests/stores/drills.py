@@ -118,7 +118,7 @@ def clone_and_put_back(folder: Path, store: stores.Store, node: Node) -> None:
         store.delete(key)
     node.start(folder / "snapshot")
     node.wait_said("doctor", "store-not-owned")
-    node.expect("tier adopt --yes", "has gone on", f"adopted: {PARTITIONS}")
+    node.expect("tier adopt --yes", "has newer records", f"adopted: {PARTITIONS}")
     node.upload(2)
     node.expect_records(list(range(3 * ROUND)))
 

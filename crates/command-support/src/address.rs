@@ -48,7 +48,8 @@ fn with_advice(message: String) -> String {
         return message;
     }
     format!(
-        "{}. No cluster is named: give --bootstrap-server, set {VARIABLE}, or start `millrace dev`.",
+        "{}. No cluster was specified: use --bootstrap-server, set {VARIABLE}, or start `millrace \
+         dev`.",
         message.trim_end_matches('.')
     )
 }
@@ -70,7 +71,7 @@ mod tests {
     fn only_an_error_about_the_guessed_address_gets_advice() {
         let refused = with_advice("no broker listens at localhost:9092".to_owned());
         assert!(
-            refused.contains("9092. No cluster is named: give --bootstrap-server"),
+            refused.contains("9092. No cluster was specified: use --bootstrap-server"),
             "{refused}"
         );
         let refused = "cannot log in at localhost:9092: wrong password";

@@ -7,10 +7,10 @@ use clap::Args;
 /// The arguments of `millrace quorum recover`.
 #[derive(Args, Clone, Debug)]
 pub struct RecoverArgs {
-    /// The properties of the stopped controller
+    /// The properties file of the stopped controller
     #[arg(short, long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Show what the controller knows and what may be lost, and change nothing
+    /// Show the controller's metadata state and what may be lost, without changing anything
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation

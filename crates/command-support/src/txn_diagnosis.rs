@@ -35,8 +35,9 @@ impl Diagnosis {
         };
         Diagnosis::new(
             &missing,
-            "do not abort it: the outcome is decided, and the coordinator retries. If this lasts, \
-             restore a leader and min.insync.replicas there",
+            "do not abort it: the outcome is decided, and the coordinator keeps retrying. If this \
+             persists, make sure that those partitions have a leader and min.insync.replicas \
+             replicas in sync",
         )
     }
 
@@ -54,14 +55,14 @@ impl Diagnosis {
                 return Diagnosis::of(known, now, tool);
             }
             Some(_) => Diagnosis::new(
-                "a marker, and the coordinator plans none for this partition",
+                "a transaction marker, which the coordinator will not write to this partition",
                 "the transaction hangs; abort it:",
             ),
             // ListTransactions leaves out the ids that the caller may not describe.
             None => Diagnosis::new(
-                "a marker, and no coordinator shows this producer",
-                "run the command again as a user that may Describe all transactional ids; \
-                 with the same answer, the transaction hangs, so abort it:",
+                "a transaction marker, and no coordinator lists this producer",
+                "run the command again as a user with Describe on all transactional ids; if the \
+                 result is the same, the transaction hangs, so abort it:",
             ),
         };
         let (topic, index) = partition;
@@ -80,7 +81,7 @@ impl Diagnosis {
     pub fn unanswered(error: &ClientError) -> Diagnosis {
         Diagnosis::new(
             &format!("the coordinator's answer: {error}"),
-            "do not abort it: it may be committed in other partitions. Repair the coordinator first",
+            "do not abort it: it may be committed in other partitions. Fix the coordinator first",
         )
     }
 
@@ -101,7 +102,8 @@ impl Diagnosis {
             return Diagnosis::new(
                 &format!("the coordinator's abort, which was due at {when}"),
                 &format!(
-                    "if this lasts, check the log of broker {broker} and the ISR of __transaction_state"
+                    "if this persists, check the log of broker {broker} and the ISR of \
+                     __transaction_state"
                 ),
             );
         }
@@ -154,8 +156,8 @@ mod tests {
             (Some("Ongoing"), 0, 660_000, "due at 1970-01-01T00:01:00Z (10 min ago)", None),
             (Some("PrepareCommit"), 0, 660_000, "the commit marker in t-0", None),
             (Some("PrepareAbort"), 0, 1_000, "the abort marker in t-0", None),
-            (Some("Ongoing"), 1, 1_000, "plans none", Some(ABORT)),
-            (None, 0, 1_000, "no coordinator shows", Some(ABORT)),
+            (Some("Ongoing"), 1, 1_000, "will not write", Some(ABORT)),
+            (None, 0, 1_000, "no coordinator lists", Some(ABORT)),
         ] {
             let described = state.map(|state| TransactionDescription {
                 id: "my app".to_owned(),

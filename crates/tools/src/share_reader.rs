@@ -79,8 +79,8 @@ impl ShareReader {
         for Acknowledged { partition, verdicts, error } in self.member.take_acknowledged() {
             let Some(error) = error else { continue };
             eprintln!(
-                "WARN: {} records of {}-{partition} may be delivered again, since their \
-                 acknowledgement has failed: {error}",
+                "WARN: {} records of {}-{partition} may be delivered again, because their \
+                 acknowledgement failed: {error}",
                 verdicts.len(),
                 self.options.topic
             );

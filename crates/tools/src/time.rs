@@ -17,7 +17,7 @@ const DAY_MS: i64 = 86_400_000;
 /// method `Utils.getDateTime`).
 pub fn datetime(text: &str) -> Result<i64, Failure> {
     let refuse = || {
-        Failure::new(format!("Unparseable date: \"{text}\"; it looks like YYYY-MM-DDThh:mm:ss.sss"))
+        Failure::new(format!("Unparseable date: \"{text}\"; the format is YYYY-MM-DDThh:mm:ss.sss"))
     };
     let (date, rest) = text.split_once('T').ok_or_else(refuse)?;
     let zone_at = rest.find(['Z', '+', '-']).unwrap_or(rest.len());

@@ -27,7 +27,11 @@ fn wrong_addresses_are_found_and_the_advice_cures_them() {
     patient.expect(2, &["broker-unreachable"], "advertised.listeners");
 
     advertise(&mut patient, client, ports::free());
-    patient.expect(3, &["wrong-address"], "on listener INTERNAL, broker 3 takes no connection");
+    patient.expect(
+        3,
+        &["wrong-address"],
+        "on listener INTERNAL, broker 3 does not accept connections",
+    );
     patient.options = "--probe --timeout 1000";
     let failed = patient.find("probe", "advertised.listeners");
 

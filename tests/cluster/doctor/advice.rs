@@ -53,7 +53,7 @@ fn the_advice_on_refused_writes_cures() {
     patient.expect_health();
 
     patient.run("millrace configs $AT --alter --broker 3 --add-config 'cordoned.log.dirs=*'");
-    patient.follow(&patient.find("too-few-brokers", "keeps new replicas from broker 3"));
+    patient.follow(&patient.find("too-few-brokers", "prevents new replicas on broker 3"));
     patient.expect_health();
 }
 
@@ -64,7 +64,7 @@ fn open_erasure(patient: &mut Patient) {
     patient.cluster.stop(3);
     patient.run("millrace erase $AT --topic pair --key k --yes --wait 0");
     patient.options = "--max-delay 0";
-    let finding = patient.find("open-erasure", "see what it waits for");
+    let finding = patient.find("open-erasure", "see what the erasure is waiting for");
     let status = finding["steps"][0]["commands"][0].as_str().expect("a command is text");
     patient.run(&format!("{status} 2>&1 | grep -i 'broker 3'"));
     patient.cluster.restart(3);
@@ -97,7 +97,7 @@ fn lost_records(patient: &mut Patient) {
     patient.follow(&patient.find("broker-down", "--election-type unclean"));
     patient.run("echo later | millrace produce pair $AT");
     patient.cluster.restart(2);
-    let finding = patient.expect(2, &["set-aside"], "then remove the folder");
+    let finding = patient.expect(2, &["set-aside"], "then remove the directory");
     assert!(patient.follow(&finding).contains("rescued"));
     let mut words = finding["effects"][0].as_str().expect("an effect is text").split(' ');
     let folder = words.find(|word| word.ends_with("-stray")).expect("the folder is named");

@@ -31,7 +31,7 @@ fn the_advice_on_master_keys_cures() {
     patient.expect_health();
 
     give(&patient.cluster, 3, &[OLD, "new"]);
-    patient.expect(2, &["master-key"], "cannot be renewed on broker 3");
+    patient.expect(2, &["master-key"], "cannot be reloaded on broker 3");
     give(&patient.cluster, 3, &[OLD]);
     patient.expect_health();
 
@@ -55,12 +55,12 @@ fn two_keys_with_one_id(patient: &Patient) {
     for (id, twin) in (1..).zip(&twins) {
         give(&patient.cluster, id, &[twin, OLD, NEW]);
     }
-    patient.find("master-key", "rotate to a new id");
+    patient.find("master-key", "rotate to a new key id");
     let last = OLD.replace("old=A", "last=B");
     for (id, twin) in (1..).zip(&twins) {
         give(&patient.cluster, id, &[&last, twin, OLD, NEW]);
     }
-    patient.find("master-key", "no broker and no tier uses it, so remove it");
+    patient.find("master-key", "no broker and no tier uses this key, so remove it");
     let unused = patient.find("master-key", "no tier uses the master key 'old'");
     assert!(patient.follow(&unused).contains("needs the master key 'last'"));
     for id in patient.cluster.ids() {

@@ -21,7 +21,7 @@ fn leaks(node: &Node) -> String {
 }
 
 fn id_in(text: &str) -> &str {
-    text.split("Ordered erasure ").nth(1).unwrap().split('.').next().unwrap()
+    text.split("Started erasure ").nth(1).unwrap().split('.').next().unwrap()
 }
 
 fn start_again(node: &mut Node) {
@@ -202,7 +202,7 @@ fn it_shows_asks_erases_and_keeps_all_other_offsets() {
         ("--topic nothing --key a --yes", "No topic matches nothing"),
         ("--topic '(' --key a --yes", "invalid regex"),
         ("--topic grades", "--key is missing"),
-        ("--status AAAAAAAAAAAAAAAAAAAAAQ", "knows no erasure"),
+        ("--status AAAAAAAAAAAAAAAAAAAAAQ", "has no erasure"),
     ] {
         node.check(&format!("millrace erase {AT} {options}"), 1, &[words]);
     }

@@ -91,8 +91,8 @@ async fn get_finds_a_key_in_any_partition() {
     assert_eq!(get("--key _wA --key-format base64", 0, &[]), "binary");
     get("", 2, &["--key <KEY>"]);
     get("--key a --max-read-mib x", 2, &["invalid value"]);
-    get("--help", 0, &["2 after a failure"]);
-    check(&node, "get --topic 'a b' --key a", 2, &["'a b' is not a valid name"]);
+    get("--help", 0, &["2 on failure"]);
+    check(&node, "get --topic 'a b' --key a", 2, &["'a b' is not a valid topic name"]);
     get("--key f --key-format hex", 2, &["not hex"]);
     get("--key a --partition 7", 2, &["topic t has no partition 7"]);
     check(&node, "get --topic missing --key a", 2, &["Topic missing does not exist"]);

@@ -78,11 +78,11 @@ fn an_erasure_fails_if_its_key_fits_no_schema_and_matches_no_record() {
         r#"printf '{"id":7}\tx\n' | millrace produce orders --key-schema latest --key-message Key"#;
     check(&node, line, 0, &[]);
 
-    let advice = ["fits no version of the subject orders-key", "--key-hex"];
+    let advice = ["matches no schema version of the subject orders-key", "--key-hex"];
     let said = check(&node, "millrace erase --topic orders --key 7 --yes", 1, &advice);
-    assert!(!said.contains("Ordered"), "{said}");
+    assert!(!said.contains("Started"), "{said}");
     check(&node, "millrace erase --topic orders --key 7 --yes --no-search", 1, &advice);
-    check(&node, "millrace get --topic orders --key 7", 1, &["fits no schema"]);
+    check(&node, "millrace get --topic orders --key 7", 1, &["matches no schema of"]);
     check(&node, "millrace erase --topic plain --key 7 --yes", 0, &["Nothing matched."]);
     check(&node, "millrace erase --topic orders --key-hex 07 --yes", 0, &["Nothing matched."]);
     let both = r#"millrace erase --topic 'orders|plain' --key '{"id": 7}' --yes"#;
@@ -130,7 +130,7 @@ async fn bytes_without_an_id_are_the_key_only_beside_a_header_that_has_it() {
     check(&node, "millrace erase --topic numbers --key 0 --yes", 0, &["Nothing matched."]);
     for key in [4, 26] {
         let erase = format!("millrace erase --topic numbers --key {key} --yes");
-        check(&node, &erase, 1, &["also stand for another key", "--key-hex"]);
+        check(&node, &erase, 1, &["also represent another key", "--key-hex"]);
     }
     let erase = "millrace erase --topic numbers --key 24 --key 25 --yes";
     check(&node, erase, 0, &["Found 1 record", "complete: 1 copies"]);

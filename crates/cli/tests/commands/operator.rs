@@ -63,7 +63,7 @@ fn one_command_finalizes_every_level_that_doctor_names() {
     node.check(&format!("millrace features {AT} describe"), 0, &["millrace.records.version"]);
     let upgrade = format!("millrace features {AT} upgrade --all");
     node.check(&upgrade, 0, &["millrace.records.version was upgraded", "share.version was"]);
-    node.check(&upgrade, 0, &["finalized already"]);
+    node.check(&upgrade, 0, &["already finalized"]);
     node.check(&doctor, 0, &["no problem found"]);
     node.check(&format!("{doctor} --skip-partitions"), 1, &["no verdict"]);
 }
@@ -106,7 +106,11 @@ fn slips_get_a_tip() {
         ("get orders k", 2, "--topic TOPIC --key KEY"),
         ("erase --topic gone --topic orders --key k --yes", 1, "gone"),
         ("erase --topic ordrs --topic orders --key k --yes", 0, "is complete"),
-        ("reassign-partitions --execute --reassignment-json-file plan", 1, "\"a b\" is no valid"),
+        (
+            "reassign-partitions --execute --reassignment-json-file plan",
+            1,
+            "\"a b\" is not a valid",
+        ),
         ("broker replicas 1 2", 2, "Broker 1 has 2 replica(s). Broker 2 has 0"),
         ("broker replicas 2", 0, "Broker 2 has 0"),
         ("broker list", 0, "- up 2 2"),

@@ -69,7 +69,12 @@ fn dead_letters_go_back_once_with_their_keys_and_headers() {
     check(&node, "millrace queue describe jobs", 0, &["unfinished 0", "2 deliveries"]);
 
     expect(&node, "millrace groups reset-offsets audit --topic jobs --to-latest --execute");
-    check(&node, "millrace queue redrive jobs --dry-run", 0, &["Would send 2", "time too: audit"]);
+    check(
+        &node,
+        "millrace queue redrive jobs --dry-run",
+        0,
+        &["Would send 2", "a second time: audit"],
+    );
     check(&node, "millrace queue redrive jobs", 0, &["Sent 2 dead letter(s) from dlq.jobs"]);
     check(&node, "millrace queue redrive jobs", 0, &["Sent 0"]);
     wait_for(&node, 2, 0);
@@ -92,8 +97,11 @@ fn a_dead_letter_without_a_copy_goes_back_while_its_original_exists() {
     let plan = r#"{"version":1,"partitions":[{"topic":"jobs","partition":0,"offset":1}]}"#;
     expect(&node, &format!("echo '{plan}' | millrace records --offset-json-file /dev/stdin"));
     expect(&node, "echo stray | millrace produce dlq.jobs");
-    let said =
-        ["Sent 1", "offset 0: it has no copy, and its original", "offset 2: it is no dead letter"];
+    let said = [
+        "Sent 1",
+        "offset 0: it has no copy of its record, and the original",
+        "offset 2: it is not a dead letter",
+    ];
     check(&node, "millrace queue redrive jobs", 1, &said);
     assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1")), "new\n");
 }
@@ -111,7 +119,7 @@ fn a_record_of_a_topic_that_was_created_again_is_not_taken_for_the_original() {
     // The new record must be younger by more than clocks may differ.
     expect(&node, "millrace queue create jobs && sleep 1.1 && echo other | millrace produce jobs");
     wait_for(&node, 1, 1);
-    let said = ["after 0 dead letter(s)", "offset 0 of jobs-0 is younger", "--to-offset 1"];
+    let said = ["after 0 dead letter(s)", "offset 0 of jobs-0 is newer", "--to-offset 1"];
     check(&node, "millrace queue redrive jobs --dry-run", 1, &said);
     check(&node, "millrace queue redrive jobs", 1, &said);
     wait_for(&node, 1, 1);
@@ -163,7 +171,7 @@ fn mistakes_are_named_and_doctor_finds_a_missing_dead_letter_topic() {
     let node = Node::start(&format!("{ALONE}errors.deadletterqueue.topic.name.prefix=dead-\n"));
     check(&node, "millrace queue create jobs", 0, &["go to dead-jobs"]);
     expect(&node, "millrace groups reset-offsets audit --topic jobs --to-latest --execute");
-    check(&node, "millrace queue create audit", 1, &["is no share group"]);
+    check(&node, "millrace queue create audit", 1, &["is not a share group"]);
     check(&node, "millrace queue create 'a b'", 1, &["cannot create the topic a b"]);
     check(&node, "millrace queue create jobs --deliveries 1", 1, &["share.delivery.count.limit"]);
     check(&node, "millrace queue redrive nothing", 1, &["there is no queue nothing"]);
@@ -211,7 +219,7 @@ fn a_cluster_that_cannot_have_a_queue_is_refused_before_the_first_change() {
 
     expect(&old, "millrace share-groups --delete --group jobs");
     expect(&old, "millrace groups reset-offsets jobs --topic jobs --to-latest --execute");
-    let said = ["settings of queue jobs are not restored", "group jobs is of another type"];
+    let said = ["settings of queue jobs are not restored", "group jobs has a different type"];
     check(&old, &format!("{restore} --groups-only"), 1, &said);
 }
 

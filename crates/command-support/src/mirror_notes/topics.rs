@@ -83,7 +83,7 @@ impl Notes {
             (false, _) if note.is_returned => ("waiting", "`return` has not finished"),
             (false, _) => ("promoted", ""),
             (true, _) if note.has_gap() => ("waiting", "`failover` has not finished"),
-            (true, State::Unattended) => ("waiting", "no process of the mirror copies the topic"),
+            (true, State::Unattended) => ("waiting", "no mirror process is copying the topic"),
             (true, _) if note.is_swapping => ("waiting", "the other site is not promoted yet"),
             (true, state) => (state.name(), status.problem.as_str()),
         };

@@ -123,7 +123,7 @@ impl Layout {
 
     /// Why a move cannot end, and what helps. It ends only when all its targets are in sync.
     pub fn obstacle(&self, planned: &Move) -> Option<String> {
-        self.obstacle_or_else(planned, "name it in the drain")
+        self.obstacle_or_else(planned, "include it in the drain")
     }
 
     /// Like [`Layout::obstacle`], with the caller's advice for a broker that does not come back.

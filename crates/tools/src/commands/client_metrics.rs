@@ -34,11 +34,11 @@ pub struct ClientMetricsArgs {
     /// Use a random name
     #[arg(long)]
     generate_name: bool,
-    /// How often clients push
+    /// How often clients push their metrics
     #[arg(long, value_name = "MS")]
     interval: Option<String>,
-    /// Which clients push: by client_id, client_instance_id, client_software_name,
-    /// client_software_version, client_source_address or client_source_port
+    /// Select the clients that push metrics, by client_id, client_instance_id,
+    /// client_software_name, client_software_version, client_source_address or client_source_port
     #[arg(long = "match", value_name = "KEY=REGEX,...", value_delimiter = ',')]
     selectors: Option<Vec<String>>,
     /// The prefixes of the metrics' names, or * for all

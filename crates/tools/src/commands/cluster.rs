@@ -48,13 +48,13 @@ enum Verb {
     },
     /// Print which API versions each node supports
     ApiVersions,
-    /// Remove the registration of a broker that is gone for good
+    /// Unregister a broker that is permanently gone
     Unregister {
         /// The id of the broker
         #[arg(long, short)]
         id: i32,
     },
-    /// Remove the registration of a controller that is gone for good
+    /// Unregister a controller that is permanently gone
     UnregisterController {
         /// The id of the controller
         #[arg(long, short)]

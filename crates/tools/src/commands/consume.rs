@@ -43,10 +43,10 @@ pub struct ConsumeArgs {
     /// Read only this partition
     #[arg(long, value_name = "N")]
     partition: Option<i32>,
-    /// Begin at this offset, or at earliest or latest; needs --partition
+    /// Start at this offset, or at earliest or latest; requires --partition
     #[arg(long, value_name = "OFFSET")]
     offset: Option<String>,
-    /// Begin with the oldest record
+    /// Start with the oldest record
     #[arg(long)]
     from_beginning: bool,
     /// Exit after this many records; -1 for no limit
@@ -63,10 +63,10 @@ pub struct ConsumeArgs {
     /// max.partition.fetch.bytes, request.timeout.ms
     #[arg(long, visible_alias = "command-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
     consumer_property: Vec<String>,
-    /// A properties file with the same; the older name of --command-config
+    /// A file with consumer properties; the older name of --command-config
     #[arg(long = "consumer.config", value_name = "FILE")]
     consumer_config: Option<PathBuf>,
-    /// Share the topic with the other members of this group, and go on where it stands
+    /// Join this consumer group, and resume from its committed offsets
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
     /// Skip a record that the deserializer cannot read, and continue
@@ -85,22 +85,22 @@ struct FormatArgs {
     /// as NAME=VALUE
     #[arg(long, visible_alias = "formatter-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
     property: Vec<String>,
-    /// A properties file with the same
+    /// A file with formatter properties, as for --property
     #[arg(long, value_name = "FILE")]
     formatter_config: Option<PathBuf>,
     /// How keys are printed: a class of org.apache.kafka.common.serialization
     #[arg(long, value_name = "CLASS")]
     key_deserializer: Option<String>,
-    /// How values are printed: the same
+    /// How values are printed: a class of org.apache.kafka.common.serialization
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// Print keys and values that name a schema of the registry as JSON
+    /// Decode keys and values with the schema registry, and print them as JSON
     #[arg(long)]
     decode: bool,
     /// With --decode, give Protobuf fields their JSON names: userName for user_name
     #[arg(long, requires = "decode")]
     json_names: bool,
-    /// With --decode, name the message of every Protobuf record in "@type"
+    /// With --decode, add the message type of every Protobuf record as "@type"
     #[arg(long, requires = "decode")]
     name_messages: bool,
     /// Print shutdown_complete at the end
@@ -248,7 +248,7 @@ async fn idle_for(limit: Option<Duration>, cluster: &ClusterClient) -> Option<Wa
 
 /// Says what has kept the consumer from reading until its time was over.
 fn report_wait(wait: Wait) {
-    let reason = format!("nothing was read: the time was over while still {}", wait.doing);
+    let reason = format!("nothing was read: timed out while still {}", wait.doing);
     failure::defer(&reason, || eprintln!("ERROR: {reason}"));
 }
 

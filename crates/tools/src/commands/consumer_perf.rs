@@ -50,25 +50,25 @@ pub struct ConsumerPerfArgs {
     /// The group [default: perf-consumer- and a random number]
     #[arg(long)]
     group: Option<String>,
-    /// Begin at the end of partitions for which the group has no offset
+    /// Start at the end of partitions for which the group has no committed offset
     #[arg(long)]
     from_latest: bool,
-    /// Bytes of one partition in a fetch [default: 1048576]
+    /// The maximum bytes to fetch from one partition in a request [default: 1048576]
     #[arg(long, value_name = "BYTES")]
     fetch_size: Option<i32>,
     /// Exit if no record arrives for this long
     #[arg(long, value_name = "MS", default_value = "10000", num_args = 0..=1, default_missing_value = "10000")]
     timeout: u64,
-    /// Print a line for each interval in place of the summary
+    /// Print a line for each reporting interval instead of the summary
     #[arg(long)]
     show_detailed_stats: bool,
-    /// The length of that interval
+    /// The length of a reporting interval
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     reporting_interval: u64,
     /// How times are printed, as a pattern of Java's SimpleDateFormat; they are in UTC
     #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS")]
     date_format: String,
-    /// Leave out the names of the columns
+    /// Do not print the column names
     #[arg(long)]
     hide_header: bool,
     /// Print the consumer's metrics at the end

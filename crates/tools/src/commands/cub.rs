@@ -47,7 +47,7 @@ struct ReadyArgs {
     config: Option<PathBuf>,
     #[arg(short, long = "zookeeper_connect", hide = true)]
     zookeeper_connect: Option<String>,
-    /// Selects among the listeners that ZooKeeper names
+    /// Select a listener among those registered in ZooKeeper
     #[arg(short, long, hide = true)]
     security_protocol: Option<String>,
 }
@@ -58,7 +58,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     if args.zookeeper_connect.is_some() {
         return Err(Failure::new(
-            "Millrace does not register in ZooKeeper; name a broker with -b HOST:PORT",
+            "Millrace does not register in ZooKeeper; specify a broker with -b HOST:PORT",
         ));
     }
     warn_of_options(&[("security-protocol", args.security_protocol.is_some())]);

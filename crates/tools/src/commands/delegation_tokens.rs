@@ -37,7 +37,7 @@ pub struct DelegationTokensArgs {
     /// Renew the token with --hmac
     #[arg(long)]
     renew: bool,
-    /// Let the token with --hmac expire
+    /// Expire the token with --hmac
     #[arg(long)]
     expire: bool,
     /// Print the tokens that --owner-principal owns or may renew

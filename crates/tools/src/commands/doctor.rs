@@ -37,19 +37,20 @@ const DEFAULT_MAX_DELAY_SECONDS: u32 = 300;
 pub struct DoctorArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How long a record may stay unread, a transaction open, or a rebalance under way
+    /// Warn when a record stays unread, a transaction stays open, or a rebalance runs for longer
+    /// than this
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_MAX_DELAY_SECONDS)]
     max_delay: u32,
     /// How long to wait for each response from a broker
     #[arg(long, value_name = "MS", default_value_t = 3_000)]
     timeout: u32,
-    /// Leave out the findings of these checks
+    /// Hide the findings of these checks
     #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
     ignore: Vec<Check>,
-    /// Check only the brokers, their disks and the quorum, which is quick in a cluster of any size
+    /// Check only the brokers, their disks and the quorum. This is fast in a cluster of any size
     #[arg(long)]
     skip_partitions: bool,
-    /// Also write and read a record at each broker, in a topic that is created and deleted for that
+    /// Also write and read a record on each broker, using a temporary topic
     #[arg(long)]
     probe: bool,
     #[command(flatten)]

@@ -30,7 +30,8 @@ const PRINTED_EVERY: u64 = 1000;
 /// Measure the time from writing a record to reading it.
 #[derive(Args, Debug)]
 pub struct E2eLatencyArgs {
-    /// The older form: SERVERS TOPIC RECORDS ACKS BYTES, and perhaps a properties file
+    /// The older, positional form: SERVERS TOPIC RECORDS ACKS BYTES, and optionally a properties
+    /// file
     #[arg(value_name = "ARGUMENT", allow_negative_numbers = true)]
     #[arg(conflicts_with_all = ["bootstrap_server", "topic", "num_records", "producer_acks", "record_size"])]
     positions: Vec<String>,
@@ -45,19 +46,19 @@ pub struct E2eLatencyArgs {
     /// Which replicas must have a record: 1 for the leader, all for those in sync
     #[arg(long, value_name = "ACKS")]
     producer_acks: Option<String>,
-    /// Bytes of a value
+    /// The size of each value, in bytes
     #[arg(long, value_name = "BYTES")]
     record_size: Option<i32>,
-    /// Bytes of a key; 0 for none
+    /// The size of each key, in bytes; 0 for no key
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     record_key_size: i32,
-    /// Headers of a record
+    /// The number of headers in each record
     #[arg(long, value_name = "N", default_value_t = 0)]
     num_headers: i32,
-    /// Bytes of a header's name
+    /// The size of each header key, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     record_header_key_size: i32,
-    /// Bytes of a header's value; -1 for none
+    /// The size of each header value, in bytes; -1 for null
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     record_header_size: i32,
     #[command(flatten)]

@@ -39,10 +39,12 @@ const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// Remove all records of a key from every replica and from the tier.
 #[derive(Args, Debug)]
 pub struct EraseArgs {
-    /// The topics, as names between `|`, or else as a regular expression over whole names; may be repeated
+    /// The topics, as names separated by `|`, or as a regular expression that matches whole names;
+    /// may be repeated
     #[arg(long, value_name = "REGEX", required_unless_present_any = ["status", "cancel"])]
     topic: Vec<String>,
-    /// A key to erase; may be repeated. If a topic's keys have a schema, as `consume --decode` prints it
+    /// A key to erase; may be repeated. If the topic's keys have a schema, write the key as
+    /// `consume --decode` prints it
     #[arg(long, allow_hyphen_values = true)]
     key: Vec<String>,
     /// A binary key, in hexadecimal; may be repeated
@@ -55,10 +57,11 @@ pub struct EraseArgs {
     /// from their tables. The tombstone contains the key
     #[arg(long)]
     tombstone: bool,
-    /// Do not look for the keys first; without a key index that reads each topic once
+    /// Do not search for the keys first. Without a key index, the search reads each topic once
     #[arg(long, conflicts_with = "tombstone")]
     no_search: bool,
-    /// Show whether an erasure is complete, or what it waits for; without an id, list all
+    /// Show whether an erasure is complete, or what it is waiting for; without an id, list all
+    /// erasures
     #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone", "no_search"])]
     #[allow(clippy::option_option, reason = "the option may come without its value")]
     status: Option<Option<Uuid>>,
@@ -112,9 +115,9 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
 fn check_size(topics: usize, keys: usize) -> Result<(), Failure> {
     if topics > MAX_ERASURE_TOPICS || topics * keys > MAX_ERASURE_KEYS {
         return Err(Failure::new(format!(
-            "One erasure takes {MAX_ERASURE_TOPICS} topics, and {MAX_ERASURE_KEYS} keys times topics; \
-             this one has {topics} topics and {keys} keys. A key with a schema counts for each \
-             version. Split it."
+            "An erasure is limited to {MAX_ERASURE_TOPICS} topics, and to {MAX_ERASURE_KEYS} for \
+             the number of keys times topics; this erasure has {topics} topics and {keys} keys. A \
+             key with a schema counts once for each schema version. Split the erasure."
         )));
     }
     Ok(())
@@ -238,12 +241,12 @@ async fn order(
 ) -> Result<(), Failure> {
     let id = plan.id;
     cluster.order_erasure(plan).await.map_err(|error| match error.is_temporary() {
-        true => {
-            Failure::new(format!("{error}; `millrace erase --status {id}` says if it is ordered"))
-        }
+        true => Failure::new(format!(
+            "{error}; run `millrace erase --status {id}` to see whether the erasure has started"
+        )),
         false => error.into(),
     })?;
-    output.print(format!("Ordered erasure {id}{purpose}."), &json!({"ordered": id.to_string()}));
+    output.print(format!("Started erasure {id}{purpose}."), &json!({"ordered": id.to_string()}));
     Ok(())
 }
 
@@ -340,7 +343,7 @@ fn print_findings(topics: &[String], keys: &Keys, findings: &Findings<'_>, outpu
     let total: u64 = findings.values().map(|found| found.records).sum();
     let noun = if total == 1 { "record" } else { "records" };
     output.line(format!(
-        "Found {total} {noun} in {}. Those of open and aborted transactions are erased too.",
+        "Found {total} {noun} in {}. Records of open and aborted transactions are erased too.",
         topics.join(", ")
     ));
 }
@@ -358,7 +361,8 @@ async fn write_tombstones(
         let record = ProducerRecord { partition: Some(*partition), key, ..Default::default() };
         producer.send_and_wait(topic, record).await.map_err(|error| {
             Failure::new(format!(
-                "The erasure goes on, but {topic}-{partition} and the later rows got no tombstone: {error}"
+                "The erasure continues, but no tombstone was written to {topic}-{partition} or to \
+                 the partitions listed after it: {error}"
             ))
         })?;
     }

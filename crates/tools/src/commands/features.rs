@@ -34,32 +34,32 @@ pub struct FeaturesArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Print the supported and the finalized levels
+    /// Print the supported and the finalized feature levels
     Describe {
         /// The node to ask [default: any]
         #[arg(long, value_name = "ID")]
         node_id: Option<i32>,
     },
-    /// Raise levels
+    /// Raise feature levels
     Upgrade {
         #[command(flatten)]
         targets: Targets,
-        /// Finalize an upgrade: raise each feature but kraft.version to its highest level. No node
-        /// can then go back to an older version
+        /// Finalize an upgrade: raise every feature except kraft.version to its highest level.
+        /// After that, no node can be rolled back to an older version
         #[arg(long, conflicts_with_all = ["release_version", "feature", "metadata"])]
         all: bool,
         /// Only check whether the change is possible
         #[arg(long)]
         dry_run: bool,
     },
-    /// Lower levels
+    /// Lower feature levels
     Downgrade {
         #[command(flatten)]
         targets: Targets,
         #[command(flatten)]
         mode: DowngradeMode,
     },
-    /// Lower levels to 0
+    /// Disable features by setting their levels to 0
     Disable {
         /// A feature to disable
         #[arg(long, value_name = "NAME")]
@@ -67,13 +67,13 @@ enum Verb {
         #[command(flatten)]
         mode: DowngradeMode,
     },
-    /// Print the levels of a release of Kafka
+    /// Print the feature levels of a Kafka release
     VersionMapping {
-        /// Such as 4.1 or 4.1-IV0 [default: the latest]
+        /// A Kafka release, such as 4.1 or 4.1-IV0 [default: the latest]
         #[arg(long, value_name = "RELEASE")]
         release_version: Option<String>,
     },
-    /// Print what the level of a feature requires
+    /// Print the dependencies of a feature level
     FeatureDependencies {
         /// A feature with its level
         #[arg(long, value_name = "NAME=LEVEL", required = true)]
@@ -221,7 +221,7 @@ async fn upgrade_all(args: &FeaturesArgs, dry_run: bool) -> Result<(), Failure> 
         }
     }
     if levels.is_empty() {
-        args.output.print("The upgrade is finalized already.", &json!([]));
+        args.output.print("The upgrade is already finalized.", &json!([]));
         return Ok(());
     }
     update(args, "upgrade", levels, UpgradeType::Upgrade, dry_run).await
@@ -281,7 +281,9 @@ async fn leave_out_absent(
     for Feature { name, max, .. } in cluster.describe_features(None).await.map_err(thrown)? {
         if max == 0 && levels.get(&name).is_some_and(|level| *level > 0) {
             levels.remove(&name);
-            output.note(format!("{name} stays at 0, because the cluster lacks this feature."));
+            output.note(format!(
+                "{name} stays at 0, because the cluster does not support this feature."
+            ));
         }
     }
     Ok(())

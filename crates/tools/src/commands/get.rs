@@ -26,31 +26,31 @@ const FAILED: u8 = 2;
 /// Print the newest record of a key, or its history.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It sees what a read_committed consumer sees. The status is 1 if the key has \
-                        no record or is deleted, and 2 after a failure.\nThe topic setting \
-                        millrace.key.index=true makes it quick."
+    after_help = "The command sees the same records as a read_committed consumer. It exits with \
+                  code 1 if the key has no record or is deleted, and with code 2 on failure.\nSet \
+                  millrace.key.index=true on the topic for fast lookups."
 )]
 pub struct GetArgs {
     /// The topic
     #[arg(long)]
     topic: String,
-    /// The key. If the topic's keys have a schema, as `consume --decode` prints it
+    /// The key. If the topic's keys have a schema, write the key as `consume --decode` prints it
     #[arg(long, allow_hyphen_values = true)]
     key: String,
-    /// How --key is written
+    /// The encoding of --key
     #[arg(long, value_enum, default_value = "text", value_name = "FORMAT")]
     key_format: KeyFormat,
     /// Print all records of the key, oldest first, with their time, partition and offset
     #[arg(long)]
     all: bool,
-    /// Ask only these partitions
+    /// Search only these partitions
     #[arg(long, value_delimiter = ',', conflicts_with = "partitioner")]
     partition: Vec<i32>,
-    /// Ask only the partition that a producer would choose now. Records from before the topic grew
-    /// are missed
+    /// Search only the partition that a producer would choose now. This can miss records that were
+    /// written before partitions were added
     #[arg(long, value_enum)]
     partitioner: Option<Partitioner>,
-    /// Give up when the brokers have read so many MiB; 0 sets no limit
+    /// Stop when the brokers have read this many MiB; 0 for no limit
     #[arg(long, default_value = "10240", value_name = "MIB")]
     max_read_mib: u64,
     #[command(flatten)]
@@ -118,7 +118,7 @@ async fn add_encodings(cluster: &ClusterClient, args: &GetArgs, query: &mut KeyQ
     if schemas.is_empty() || !query.encodings.is_empty() {
         return Failure::new(MISSING);
     }
-    Failure::new(format!("{MISSING}, which fits no schema of the subject {topic}-key"))
+    Failure::new(format!("{MISSING}, which matches no schema of the subject {topic}-key"))
 }
 
 /// Prints what the search finds, and returns the last record.
@@ -147,7 +147,7 @@ async fn print_records(
         if args.max_read_mib > 0 && so_far.read_bytes >> 20 >= args.max_read_mib {
             return Err(Failure::new(format!(
                 "The search is not complete after {} MiB. Set millrace.key.index=true on topic {}, \
-                 name a --partition or a --partitioner, or raise --max-read-mib.",
+                 use --partition or --partitioner, or raise --max-read-mib.",
                 so_far.read_bytes >> 20,
                 args.topic
             )));
@@ -183,7 +183,7 @@ fn explain(topic: &str, error: ClientError) -> Failure {
             Failure::new(format!("Topic {topic} does not exist."))
         }
         ClientError::Broker { code: ErrorCode::InvalidTopicException, .. } => {
-            Failure::new(format!("'{topic}' is not a valid name of a topic."))
+            Failure::new(format!("'{topic}' is not a valid topic name."))
         }
         error => Failure::new(format!("Cannot look the key up in topic {topic}: {error}.")),
     }

@@ -26,10 +26,10 @@ use serde_json::json;
 pub struct GetOffsetsArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topics, as a regular expression; all where none is given
+    /// The topics, as a regular expression [default: all]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// The partitions, as 0,1,2; all where none is given
+    /// The partitions, as 0,1,2 [default: all]
     #[arg(long, value_name = "N,N,...")]
     partitions: Option<String>,
     /// Topics with partitions, as topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3
@@ -39,7 +39,7 @@ pub struct GetOffsetsArgs {
     /// -5/latest-tiered, -6/earliest-pending-upload
     #[arg(long, value_name = "TIME", default_value = "latest")]
     time: String,
-    /// Leave out the topics that brokers keep for themselves
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal_topics: bool,
     /// Ignored; accepted for compatibility with Kafka 2

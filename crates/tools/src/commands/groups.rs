@@ -46,7 +46,7 @@ pub struct GroupsArgs {
     /// A topic, or some of its partitions as TOPIC:0,1,2; may be repeated
     #[arg(long, value_name = "TOPIC", action = ArgAction::Append)]
     topic: Vec<String>,
-    /// All topics that the group has offsets of
+    /// All topics for which the group has committed offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
     /// With --describe: show the members of the group
@@ -55,10 +55,11 @@ pub struct GroupsArgs {
     /// With --describe: show committed offsets and lag (the default)
     #[arg(long)]
     offsets: bool,
-    /// With --describe: the group's state. With --list: show states, or only groups in these
+    /// With --describe: show the group's state. With --list: show states, or list only groups in
+    /// the given states
     #[arg(long, value_name = "STATE,STATE,...", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
-    /// With --list: show types, or only groups of these
+    /// With --list: show group types, or list only groups of the given types
     #[arg(long = "type", value_name = "TYPE,TYPE,...", num_args = 0..=1, default_missing_value = "")]
     kind: Option<String>,
     /// With --describe: more columns
@@ -129,7 +130,7 @@ struct Reset {
     /// Apply the reset
     #[arg(long)]
     execute: bool,
-    /// Print lines that --from-file reads
+    /// Print the new offsets as CSV, for use with --from-file
     #[arg(long)]
     export: bool,
 }

@@ -24,7 +24,7 @@ pub struct LeaderElectionArgs {
     /// The old name of --command-config
     #[arg(long = "admin.config", value_name = "FILE")]
     admin_config: Option<PathBuf>,
-    /// Which replica becomes the leader
+    /// The type of election
     #[arg(long, value_name = "TYPE", ignore_case = true)]
     election_type: Option<Election>,
     /// The topic of --partition
@@ -45,9 +45,9 @@ pub struct LeaderElectionArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Election {
-    /// The first replica, if it is in sync
+    /// Elect the preferred (first) replica, if it is in sync
     Preferred,
-    /// Any live replica, if there is no leader. Records may be lost
+    /// Elect any live replica, if there is no leader. Records may be lost
     Unclean,
 }
 

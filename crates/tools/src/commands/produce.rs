@@ -43,7 +43,7 @@ pub struct ProduceArgs {
     /// headers.separator, headers.key.separator, ignore.error, null.marker, as NAME=VALUE
     #[arg(long, visible_alias = "reader-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
     property: Vec<String>,
-    /// A properties file with the same
+    /// A file with line reader properties, as for --property
     #[arg(long, value_name = "FILE")]
     reader_config: Option<PathBuf>,
     /// A producer property, as NAME=VALUE: acks, linger.ms, batch.size, compression.type,
@@ -51,22 +51,22 @@ pub struct ProduceArgs {
     /// request.timeout.ms, delivery.timeout.ms, client.id
     #[arg(long, visible_alias = "command-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
     producer_property: Vec<String>,
-    /// A properties file with the same; the older name of --command-config
+    /// A file with producer properties; the older name of --command-config
     #[arg(long = "producer.config", value_name = "FILE")]
     producer_config: Option<PathBuf>,
     /// Which replicas must have a record: 0 for none, 1 for the leader, all or -1 for those in sync
     #[arg(long, visible_alias = "request-required-acks", value_name = "ACKS")]
     acks: Option<String>,
-    /// none, gzip, snappy, lz4 or zstd; gzip where no name follows
+    /// The compression codec: none, gzip, snappy, lz4 or zstd; gzip if the option has no value
     #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
     /// The batch size in bytes
     #[arg(long, value_name = "BYTES")]
     batch_size: Option<u64>,
-    /// The older name of --batch-size, which wins over it
+    /// The older name of --batch-size, which overrides it
     #[arg(long, value_name = "BYTES")]
     max_partition_memory_bytes: Option<u64>,
-    /// How often a batch is sent again; without it, until delivery.timeout.ms is over
+    /// How many times a batch is retried [default: until delivery.timeout.ms expires]
     #[arg(long, value_name = "N")]
     message_send_max_retries: Option<u64>,
     /// How long a batch waits for more records, in milliseconds
@@ -84,7 +84,7 @@ pub struct ProduceArgs {
     /// The buffer size for unacknowledged records, in bytes
     #[arg(long, value_name = "BYTES")]
     max_memory_bytes: Option<u64>,
-    /// The class that reads lines; only the default exists here
+    /// The class that reads lines; only the default class is supported
     #[arg(long, hide = true)]
     line_reader: Option<String>,
     #[command(flatten)]
@@ -215,7 +215,7 @@ impl Pending {
                     return Err(Failure::new(format!("a record was not written: {error}")));
                 }
                 Err(_) => {
-                    return Err(Failure::new("a record was not written: the producer has ended"));
+                    return Err(Failure::new("a record was not written: the producer has stopped"));
                 }
             }
         }

@@ -64,7 +64,7 @@ enum Verb {
     List(Bootstrap),
     /// Show the workers, the unfinished records and the dead letters of a queue
     Describe(Named),
-    /// Send the dead letters of a queue back to the queue, once each
+    /// Send the dead letters of a queue back to the queue, each one once
     Redrive(redrive::RedriveArgs),
     /// Delete a queue with its topic, its dead letters, its groups and its settings
     Delete(delete::DeleteArgs),
@@ -72,7 +72,7 @@ enum Verb {
 
 #[derive(Args, Debug)]
 struct Named {
-    /// The queue, which is the id of its share group
+    /// The queue's name, which is also the id of its share group
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]

@@ -29,11 +29,12 @@ pub struct QuorumArgs {
 enum QuorumCommand {
     /// Describe the quorum
     Describe(DescribeArgs),
-    /// Make a running controller a voter
+    /// Add a running controller to the voters
     AddController(voters::AddArgs),
-    /// Make a voter an observer
+    /// Remove a controller from the voters; it becomes an observer
     RemoveController(voters::RemoveArgs),
-    /// Let a stopped controller go on alone: after a majority is lost, or with its metadata from a copy
+    /// Make a stopped controller the only voter, after the loss of a majority or after its metadata
+    /// was restored from a copy
     Recover(RecoverArgs),
 }
 
@@ -49,13 +50,13 @@ impl QuorumArgs {
 
 #[derive(Args, Debug)]
 struct DescribeArgs {
-    /// The leader, the voters and how far they are
+    /// Show the leader, the voters and their lag
     #[arg(long)]
     status: bool,
-    /// Each replica of the metadata log
+    /// Show the state of each replica of the metadata log
     #[arg(long)]
     replication: bool,
-    /// Print times as spans
+    /// Print timestamps as the time that has passed since then
     #[arg(long)]
     human_readable: bool,
 }
@@ -66,9 +67,10 @@ pub async fn run(args: QuorumArgs) -> Result<(), Failure> {
         QuorumCommand::Describe(what) => describe(&args, what).await,
         QuorumCommand::AddController(add) => add.run(&args.bootstrap, args.output).await,
         QuorumCommand::RemoveController(remove) => remove.run(&args.bootstrap, args.output).await,
-        QuorumCommand::Recover(_) => {
-            Err(Failure::new("Only the binary of a node can recover a quorum; run millrace there."))
-        }
+        QuorumCommand::Recover(_) => Err(Failure::new(
+            "This binary cannot recover a quorum; run the node's millrace binary on the \
+             controller's machine.",
+        )),
     }
 }
 

@@ -30,13 +30,13 @@ pub struct ReassignArgs {
     /// Propose a plan that spreads topics over --broker-list
     #[arg(long)]
     generate: bool,
-    /// Begin the moves of a plan
+    /// Start the reassignments of a plan
     #[arg(long)]
     execute: bool,
-    /// Print how far a plan is, and remove the throttles if all moves have ended
+    /// Print the progress of a plan, and remove the throttles if all reassignments have finished
     #[arg(long)]
     verify: bool,
-    /// Cancel the moves of a plan
+    /// Cancel the reassignments of a plan
     #[arg(long)]
     cancel: bool,
     /// Print the reassignments in progress
@@ -63,7 +63,7 @@ pub struct ReassignArgs {
     /// With --verify or --cancel: keep the throttles
     #[arg(long)]
     preserve_throttles: bool,
-    /// With --verify: first wait until the moves have ended, and show their progress
+    /// With --verify: first wait until the reassignments have finished, and show their progress
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

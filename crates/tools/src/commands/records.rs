@@ -19,7 +19,7 @@ use crate::text_file;
 /// Delete records.
 #[derive(Args, Debug)]
 pub struct RecordsArgs {
-    /// Delete the records of partitions before an offset; the word may be left out
+    /// Delete the records of partitions before an offset; this word is optional
     #[arg(value_parser = ["delete"])]
     action: Option<String>,
     #[command(flatten)]

@@ -43,7 +43,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Check that all replicas of topics have the same records.
 #[derive(Args, Debug)]
 pub struct ReplicaVerificationArgs {
-    /// The brokers to ask first
+    /// The bootstrap brokers
     #[arg(long, visible_alias = "bootstrap-server", value_name = "HOST:PORT,...", required = true)]
     broker_list: Option<String>,
     /// A properties file for the client: security.protocol, ssl.*, sasl.*, ...
@@ -55,7 +55,7 @@ pub struct ReplicaVerificationArgs {
     /// Where to begin: -1 at the end, -2 at the start, or at a time in milliseconds since 1970
     #[arg(long, default_value_t = -1, value_parser = clap::value_parser!(i64).range(-2..))]
     time: i64,
-    /// Bytes of one partition in a fetch
+    /// The maximum bytes to fetch from one partition in a request
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     fetch_size: i32,
     /// How long a fetch waits for records

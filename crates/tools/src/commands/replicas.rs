@@ -52,7 +52,7 @@ pub struct ReplicasArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Compare the replicas of each partition by their records, and name those that lack some
+    /// Compare the records of each partition's replicas, and report replicas with missing records
     Verify(VerifyArgs),
 }
 
@@ -66,19 +66,20 @@ struct VerifyArgs {
     /// Only the partitions with these numbers
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', requires = "topic")]
     partition: Vec<i32>,
-    /// Topics that were compacted earlier, and are not any more
+    /// Topics that were compacted in the past, but no longer are
     #[arg(long, value_name = "REGEX")]
     once_compacted: Option<String>,
-    /// Have each damaged replica copied again from a whole one, and verify it again
+    /// Copy each damaged replica again from an intact replica, and verify the result
     #[arg(long)]
     repair: bool,
-    /// The broker that is right where the records do not show it
+    /// The broker whose replica is correct, for cases where the comparison cannot decide
     #[arg(long, value_name = "ID", requires_all = ["repair", "topic"])]
     trust: Option<i32>,
-    /// All brokers run version 0.2.0 or later, so they can copy a log that begins within a batch
+    /// Confirm that all brokers run version 0.2.0 or later, which can copy a log that begins within
+    /// a batch
     #[arg(long, requires = "repair")]
     upgraded: bool,
-    /// Where a repair notes the replicas that it must bring back
+    /// The file in which a repair records the replicas that it must add back
     #[arg(long, value_name = "FILE", default_value = "millrace-repair.json")]
     state_file: PathBuf,
 }
@@ -102,8 +103,9 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
     let output = args.output;
     refuse_if(
         verify.repair && verify.once_compacted.is_some() && verify.trust.is_none(),
-        "With --once-compacted, a lost record looks like a compacted one, so a repair could drop its \
-         only copy. Compare the replicas without that option, and name the right broker with --trust.",
+        "With --once-compacted, a lost record looks like a compacted one, so a repair could drop \
+         its only copy. Compare the replicas without that option, and specify the correct broker \
+         with --trust.",
     )?;
     let cluster = verify.bootstrap.cluster("replicas")?;
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
@@ -159,7 +161,7 @@ async fn choose(
     }
     for wanted in &args.partition {
         let exists = names.iter().any(|(_, index)| index == wanted);
-        refuse_if(!exists, format!("No chosen topic has a partition {wanted}."))?;
+        refuse_if(!exists, format!("No selected topic has a partition {wanted}."))?;
     }
     names.retain(|(_, index)| args.partition.is_empty() || args.partition.contains(index));
     Ok(names)
@@ -217,7 +219,7 @@ impl Repairer<'_> {
                 repair.tell(why, json!({"event": "not_repaired", "reason": why}));
             }
             Ok(_) => {
-                repair.tell("all replicas are whole now", json!({"event": "repaired"}));
+                repair.tell("all replicas are intact now", json!({"event": "repaired"}));
                 tally.damaged.remove(name);
                 tally.incomplete.remove(name);
                 tally.repaired += 1;
@@ -235,8 +237,8 @@ impl Repairer<'_> {
         match stop.exit_code() {
             None => Ok(()),
             Some(code) => {
-                let text =
-                    "Stopped; a copy that has begun goes on. Run the command again to finish.";
+                let text = "Stopped; a copy that has already started continues. Run the command \
+                            again to finish.";
                 Err(Failure::new(text).with_exit_code(code))
             }
         }
@@ -258,7 +260,7 @@ impl Tally {
         let damaged = self.damaged.len();
         let incomplete = self.incomplete.len();
         let advice = if damaged > 0 && !has_repaired {
-            " --repair copies a replica again where another one is whole."
+            " --repair copies a damaged replica again if another replica is intact."
         } else {
             ""
         };

@@ -26,15 +26,16 @@ pub struct SchemasArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// List the subjects, or the versions of one
+    /// List the subjects, or the versions of one subject
     List(ListArgs),
     /// Print a schema
     Get(GetArgs),
-    /// Make a schema the next version of a subject, unless the subject has it
+    /// Register a schema as the next version of a subject, unless the subject already has that
+    /// schema
     Register(SchemaArgs),
-    /// Say whether a schema could be registered; the status is 1 if not
+    /// Check whether a schema can be registered; exits with code 1 if not
     Check(SchemaArgs),
-    /// Print or set the compatibility level of a subject, or of all
+    /// Print or set the compatibility level of a subject, or the default level
     Level(LevelArgs),
     /// Delete a subject, or one of its versions
     Delete(DeleteArgs),
@@ -46,7 +47,7 @@ enum Verb {
 struct ListArgs {
     /// List the versions of this subject
     subject: Option<String>,
-    /// Also list what is deleted, but not permanently
+    /// Also list soft-deleted subjects and versions
     #[arg(long)]
     deleted: bool,
     #[command(flatten)]
@@ -58,7 +59,7 @@ struct GetArgs {
     /// The subject, such as orders-value
     #[arg(required_unless_present = "id")]
     subject: Option<String>,
-    /// This version, and not the latest; --version N means the same
+    /// Print this version instead of the latest; --version N is an alias
     #[arg(long, value_name = "N", conflicts_with = "id")]
     schema_version: Option<u32>,
     /// The schema with this id or GUID
@@ -77,7 +78,7 @@ struct SchemaArgs {
     /// The schema's format [default: protobuf for *.proto, json for *.json, else avro]
     #[arg(long = "type", value_enum, ignore_case = true, value_name = "TYPE")]
     kind: Option<Kind>,
-    /// A schema that this one uses, by the name of its type or import; may be repeated
+    /// A schema that this schema references, under its type name or import name; may be repeated
     #[arg(long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     reference: Vec<Value>,
     #[command(flatten)]
@@ -93,7 +94,8 @@ enum Kind {
 
 #[derive(Args, Debug)]
 struct LevelArgs {
-    /// The subject; without one, the level of all that have none of their own
+    /// The subject; omit it for the default level, which applies to subjects without their own
+    /// level
     subject: Option<String>,
     /// NONE, BACKWARD, FORWARD or FULL; the last three may end in _TRANSITIVE
     #[arg(long, value_name = "LEVEL")]
@@ -106,10 +108,11 @@ struct LevelArgs {
 struct DeleteArgs {
     /// The subject
     subject: String,
-    /// Only this version; --version N means the same
+    /// Delete only this version; --version N is an alias
     #[arg(long, value_name = "N")]
     schema_version: Option<u32>,
-    /// Remove what is deleted already. Records with its ids cannot be read afterwards
+    /// Permanently delete what is already soft-deleted. Records with those schema ids cannot be
+    /// decoded afterwards
     #[arg(long)]
     permanent: bool,
     #[command(flatten)]
@@ -280,7 +283,7 @@ impl SchemaArgs {
         })?;
         if schema.trim().is_empty() {
             return Err(Failure::new(format!(
-                "{} is empty; name a file with a schema",
+                "{} is empty; specify a file with a schema",
                 self.file.display()
             )));
         }
@@ -318,7 +321,7 @@ async fn ask(
 /// An empty subject, as from a shell's unset variable, would make the path that of the whole registry.
 fn segment(subject: &str) -> Result<String, Failure> {
     if subject.is_empty() {
-        return Err(Failure::new("the subject is empty; name one, such as orders-value"));
+        return Err(Failure::new("the subject is empty; specify one, such as orders-value"));
     }
     Ok(path_segment(subject))
 }
@@ -326,7 +329,7 @@ fn segment(subject: &str) -> Result<String, Failure> {
 /// Reads `NAME=SUBJECT[:VERSION]`. Without a version it means the latest.
 fn reference(text: &str) -> Result<Value, &'static str> {
     let parts = text.split_once('=').filter(|(name, place)| !name.is_empty() && !place.is_empty());
-    let (name, place) = parts.ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    let (name, place) = parts.ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
     let numbered =
         place.rsplit_once(':').and_then(|(subject, number)| Some((subject, number.parse().ok()?)));
     let (subject, version): (&str, i32) = numbered.unwrap_or((place, -1));

@@ -26,7 +26,8 @@ const INTERNAL_ENDINGS: &str = "-(changelog|repartition|subscription-(registrati
 /// Make a Kafka Streams application process its input again.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Stop the application first, and delete its state.dir afterwards. Output topics stay."
+    after_help = "Stop the application first, and delete its state.dir afterwards. Output topics \
+                  are not changed."
 )]
 pub struct StreamsResetArgs {
     #[command(flatten)]
@@ -40,7 +41,7 @@ pub struct StreamsResetArgs {
     /// The application.id
     #[arg(long, value_name = "ID")]
     application_id: String,
-    /// Topics whose offsets are moved; by default to the first record
+    /// Reset the offsets of these input topics; by default to the earliest offset
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
     input_topics: Vec<String>,
     /// Topics that the application writes and reads; their offsets are moved to the end
@@ -57,7 +58,7 @@ pub struct StreamsResetArgs {
     /// Show only what would be done
     #[arg(long)]
     dry_run: bool,
-    /// The default, which Kafka 2 had an option for
+    /// Apply the reset (the default); accepted for compatibility with Kafka 2
     #[arg(long, hide = true, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

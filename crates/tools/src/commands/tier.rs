@@ -40,11 +40,13 @@ pub struct TierArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Make this cluster the owner of its store, and go on from the newest objects there
+    /// Make this cluster the owner of its object store, and continue each partition after its last
+    /// uploaded offset
     Adopt(AdoptArgs),
-    /// Make topics from the objects of a cluster that is gone
+    /// Recreate topics from the tiered data of a cluster that no longer exists
     Attach(attach::AttachArgs),
-    /// Give up a store in which no topic has a tier, so that the next tier may lie in another one
+    /// Stop using an object store that holds no tiered topic, so that you can switch to another
+    /// object store
     Forget(ForgetArgs),
 }
 
@@ -52,22 +54,24 @@ enum Verb {
 struct AdoptArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Where this cluster has since written other records at the same offsets, delete those of the store
+    /// If this cluster has written different records at the same offsets, delete the diverged
+    /// records in the object store
     #[arg(long)]
     drop_diverged: bool,
-    /// Where this cluster's last records have expired or are missing in the store, delete them here too
+    /// If this cluster's last records have expired or are missing in the object store, delete them
+    /// in this cluster too
     #[arg(long)]
     drop_uncompared: bool,
-    /// Delete segments that no manifest lists, as after an upload that was cut short
+    /// Delete segments that no manifest lists, for example after an interrupted upload
     #[arg(long)]
     drop_unlisted: bool,
-    /// On brokers with a master key, take tiers that were written without one
+    /// Accept unencrypted tiered data even though the brokers have a master key
     #[arg(long)]
     allow_plain: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -76,7 +80,7 @@ struct AdoptArgs {
 struct ForgetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -112,8 +116,8 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     }
     if !args.yes {
         let question = format!(
-            "Stop all producers of tiered topics first. Take {} over? No other copy of this cluster \
-             can use it afterwards.",
+            "Stop all producers of tiered topics first. Take over {}? No other copy of this \
+             cluster can use it afterwards.",
             store.store
         );
         confirm(&question, "Nothing was changed")?;
@@ -127,7 +131,7 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
         ask(cluster, first, &request(StoreStep::End)).await
     };
     finishing.await.map_err(|why| {
-        Failure::new(format!("{why}\nNothing is uploaded until this command has run to its end."))
+        Failure::new(format!("{why}\nNothing is uploaded until this command has completed."))
     })?;
     let text =
         format!("This cluster owns {} now. Partitions that were adopted: {moved}.", store.store);
@@ -161,9 +165,9 @@ impl AdoptArgs {
         let unlisted = surveyed.iter().filter(|(_, one)| one.unlisted_segments > 0);
         let unlisted = join(unlisted.map(|(partition, _)| partition_name(partition)), ", ");
         let why = format!(
-            "Nothing was changed: the object store has segments of {unlisted} that no \
-             manifest lists. Their upload was cut short, or their manifest is lost. Restore \
-             that manifest, or give --drop-unlisted to delete them."
+            "Nothing was changed: the object store has segments of {unlisted} that no manifest \
+             lists. Their upload was interrupted, or their manifest is lost. Restore that \
+             manifest, or give --drop-unlisted to delete them."
         );
         refuse_if(!unlisted.is_empty() && !self.drop_unlisted, why)
     }
@@ -184,8 +188,9 @@ fn refuse_lost(surveyed: &Surveyed) -> Result<(), Failure> {
     }
     let count = surveyed.values().filter(|one| one.finding == StoreFinding::Lost as i8).count();
     let why = format!(
-        "The store has no manifest for {count} partition(s). If it was moved, copy the old one's \
-         objects again; else delete those topics or their old records."
+        "The object store has no manifest for {count} partition(s). If you moved to another object \
+         store, copy the objects from the old one again; otherwise delete those topics or their \
+         old records."
     );
     refuse_if(count > 0, why)
 }
@@ -193,8 +198,8 @@ fn refuse_lost(surveyed: &Surveyed) -> Result<(), Failure> {
 /// Has the command fail at its end.
 fn report_missing(objects: i64, owner: &str) {
     let why = format!(
-        "the store lacks {objects} object(s) of {owner}, so consumers stop there; restore them from \
-         the bucket's versions"
+        "the object store is missing {objects} object(s) of {owner}, so consumers stop there; \
+         restore them from the bucket's earlier object versions"
     );
     failure::defer(why, || {});
 }
@@ -210,9 +215,10 @@ async fn forget(args: &ForgetArgs, output: Output) -> Result<(), Failure> {
     }
     let ManageStoreResponse { store, removed_tiers, .. } =
         ask(cluster, first, &request(StoreStep::Forget)).await?;
-    let mut text = "The cluster has forgotten its store. The next tiered topic uses the one in \
-                    millrace.remote.url."
-        .to_owned();
+    let mut text =
+        "The cluster has forgotten its object store. The next tiered topic uses the object store \
+         in millrace.remote.url."
+            .to_owned();
     if removed_tiers > 0 {
         text += &format!(
             " {removed_tiers} removed tier(s) may have left objects; delete them yourself."
@@ -229,7 +235,7 @@ fn request(step: StoreStep) -> ManageStoreRequest {
 async fn first_broker(cluster: &ClusterClient) -> Result<BrokerId, Failure> {
     cluster.refresh(Some(&[]), false).await?;
     let first = cluster.nodes().iter().map(|node| node.id).min();
-    first.ok_or_else(|| Failure::new("No broker runs; start the cluster first."))
+    first.ok_or_else(|| Failure::new("No broker is running; start the cluster first."))
 }
 
 async fn ask(
@@ -259,15 +265,16 @@ async fn wait_for_silence(
     let generation = store.generation;
     if store.wait_ms > 0 {
         let seconds = store.wait_ms.unsigned_abs().div_ceil(1_000);
-        eprintln!("Waiting {seconds} s to see whether another cluster uses the store.");
+        eprintln!("Waiting {seconds} s to see whether another cluster uses the object store.");
     }
     let mut has_moved = false;
     while store.wait_ms > 0 {
         // This cluster's own first claim after its start shows as a move too, but only for a moment.
         refuse_if(
             has_moved,
-            "Nothing was changed: another copy of this cluster is running, and uses the store. If \
-             this one is a clone, leave the store to the original. Otherwise stop the other first.",
+            "Nothing was changed: another copy of this cluster is running, and uses the object \
+             store. If this cluster is a clone, leave the object store to the original. Otherwise \
+             stop the other copy first.",
         )?;
         has_moved = store.generation != generation;
         tokio::time::sleep(Duration::from_millis(store.wait_ms.unsigned_abs()).min(LOOK)).await;
@@ -298,7 +305,7 @@ async fn visit_all(
     match usize::try_from(store.tiered_partitions).unwrap_or(0).saturating_sub(surveyed.len()) {
         0 => Ok(surveyed),
         lacking => Err(Failure::new(format!(
-            "{lacking} tiered partition(s) have no leader, or have just got another one; see \
+            "{lacking} tiered partition(s) have no leader, or have just changed their leader; see \
              `millrace doctor`, and run the command again."
         ))),
     }
@@ -309,7 +316,7 @@ fn print_survey(surveyed: &Surveyed, output: Output) {
     let mut rows = 0;
     for ((topic, index), one) in surveyed {
         let (name, words) = match StoreFinding::of(one.finding) {
-            Some(StoreFinding::Newer) => ("newer", "has gone on"),
+            Some(StoreFinding::Newer) => ("newer", "has newer records"),
             Some(StoreFinding::Diverged) => ("diverged", "has diverged"),
             Some(StoreFinding::Uncompared) => ("uncompared", "cannot be compared"),
             Some(StoreFinding::Lost) => ("lost", "has no manifest; these records stay unreadable"),

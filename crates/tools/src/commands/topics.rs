@@ -31,38 +31,38 @@ pub struct TopicsArgs {
     /// The topic; a regular expression except with --create
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// The topic's id, to describe it
+    /// With --describe: the topic's id
     #[arg(long, value_name = "TOPIC-ID")]
     topic_id: Option<TopicId>,
-    /// How many partitions the topic shall have
+    /// The number of partitions
     #[arg(long, value_name = "N")]
     partitions: Option<i32>,
-    /// How many replicas each partition shall have
+    /// The number of replicas of each partition
     #[arg(long, value_name = "N")]
     replication_factor: Option<i32>,
     /// The brokers of each partition, as 1:2,2:3 for two partitions of two replicas
     #[arg(long, value_name = "ID:ID,ID:ID,...")]
     replica_assignment: Option<String>,
-    /// A setting of the new topic that differs from the cluster's; may be repeated
+    /// A setting of the new topic, overriding the cluster's default; may be repeated
     #[arg(long, value_name = "NAME=VALUE", action = ArgAction::Append)]
     config: Vec<String>,
-    /// Do nothing where the topic does not exist
+    /// Do nothing if the topic does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Do nothing where the topic exists
+    /// Do nothing if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Leave out the topics that brokers keep for themselves
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal: bool,
     #[command(flatten)]
     only: describe::Only,
-    /// How many partitions one answer of a broker describes
+    /// The maximum number of partitions in one response from a broker
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(i32).range(1..))]
     partition_size_limit_per_response: i32,
     #[arg(long, hide = true)]
     delete_config: Vec<String>,
-    /// Kafka 2 asked for a confirmation without it
+    /// Ignored; accepted for compatibility with Kafka 2
     #[arg(long, hide = true)]
     force: bool,
     #[arg(long, hide = true)]
@@ -82,7 +82,7 @@ struct Action {
     /// Show partitions, leaders, replicas and settings
     #[arg(long)]
     describe: bool,
-    /// Give a topic more partitions
+    /// Increase the number of partitions of a topic
     #[arg(long)]
     alter: bool,
     /// Delete topics

@@ -36,12 +36,12 @@ pub struct TransactionsArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Print the transactional ids
+    /// List the transactional ids
     List {
         /// Only transactions that have been open for longer than this
         #[arg(long, value_name = "MS")]
         duration_filter: Option<i64>,
-        /// Only the ids that match
+        /// Only the transactional ids that match this regular expression
         #[arg(long, value_name = "REGEX")]
         transactional_id_pattern: Option<String>,
     },
@@ -51,7 +51,7 @@ enum Verb {
         #[arg(long, value_name = "ID")]
         transactional_id: String,
     },
-    /// Print the producers that a partition knows
+    /// Print the active producers of a partition
     DescribeProducers {
         /// The topic of the partition
         #[arg(long, value_name = "NAME")]
@@ -63,7 +63,7 @@ enum Verb {
         #[arg(long, value_name = "ID")]
         broker_id: Option<i32>,
     },
-    /// Print open transactions that no coordinator will end
+    /// Find hanging transactions: open transactions that no coordinator will commit or abort
     FindHanging(HangingArgs),
     /// Abort a hanging transaction in one partition
     Abort(AbortArgs),

@@ -25,7 +25,7 @@ pub struct TxnArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Say what holds read_committed consumers back, since when, and what to do
+    /// Explain what blocks read_committed consumers, since when, and what to do
     Explain {
         /// A transactional id, or a partition such as orders-3
         #[arg(value_name = "ID|TOPIC-PARTITION")]
@@ -106,7 +106,8 @@ impl Explainer {
             (true, 0) => say("To do", "nothing: no transaction is open"),
             (true, _) => say(
                 "To do",
-                "ask again: a transaction has just begun, or its marker is not replicated yet",
+                "run the command again: a transaction has just begun, or its marker is not \
+                 replicated yet",
             ),
             (false, _) => {}
         }
@@ -194,7 +195,7 @@ impl Partition {
     fn part_of(&self, transaction: &TransactionDescription) -> String {
         let Partition { last_stable, high_watermark, open } = self;
         match open.iter().position(|open| open.producer_id == transaction.producer_id) {
-            None => "has no open records of it".to_owned(),
+            None => "has no open records of this transaction".to_owned(),
             Some(0) => format!(
                 "holds the last stable offset at {last_stable}; the high watermark is {high_watermark}"
             ),

@@ -33,33 +33,34 @@ pub struct RuleArgs {
     /// A user as the resource of CreateTokens and DescribeTokens
     #[arg(long, value_name = "TYPE:NAME")]
     user_principal: Vec<String>,
-    /// literal or prefixed. --list and --remove also take any, and match for all patterns that
-    /// apply to a name
+    /// literal or prefixed. --list and --remove also accept any, and match, which selects all
+    /// patterns that apply to a name
     #[arg(long, value_name = "TYPE", default_value = "literal", value_parser = parse_pattern)]
     resource_pattern_type: PatternType,
     /// A principal to allow
     #[arg(long, value_name = "TYPE:NAME")]
     pub allow_principal: Vec<String>,
-    /// An address from which it is allowed [default: *]
+    /// A host from which the principal is allowed [default: *]
     #[arg(long, value_name = "ADDRESS")]
     allow_host: Vec<String>,
-    /// A principal to deny. A denial wins over every rule that allows
+    /// A principal to deny. A Deny rule overrides all Allow rules
     #[arg(long, value_name = "TYPE:NAME")]
     pub deny_principal: Vec<String>,
-    /// An address from which it is denied [default: *]
+    /// A host from which the principal is denied [default: *]
     #[arg(long, value_name = "ADDRESS")]
     deny_host: Vec<String>,
     /// Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
     /// IdempotentWrite, CreateTokens, DescribeTokens or TwoPhaseCommit [default: All]
     #[arg(long, value_name = "NAME")]
     operation: Vec<String>,
-    /// Write, Describe and Create on the topics; Write and Describe on the transactional ids
+    /// Grant what a producer needs: Write, Describe and Create on the topics; Write and Describe on
+    /// the transactional ids
     #[arg(long)]
     producer: bool,
     /// With --producer: also IdempotentWrite on the cluster
     #[arg(long)]
     idempotent: bool,
-    /// Read and Describe on the topics; Read on the groups
+    /// Grant what a consumer needs: Read and Describe on the topics; Read on the groups
     #[arg(long)]
     consumer: bool,
 }

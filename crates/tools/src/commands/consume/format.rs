@@ -271,8 +271,8 @@ impl DataType {
             "DoubleDeserializer" => Ok(DataType::Double),
             "BooleanDeserializer" => Ok(DataType::Boolean),
             _ => Err(Failure::new(format!(
-                "{name}={class}: this command runs no Java classes; it knows the String, Short, \
-                 Integer, Long, Float, Double and Boolean deserializers of Kafka"
+                "{name}={class}: this command cannot run Java classes; it supports the String, \
+                 Short, Integer, Long, Float, Double and Boolean deserializers of Kafka"
             ))),
         }
     }

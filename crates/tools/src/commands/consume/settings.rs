@@ -75,8 +75,8 @@ impl Settings {
             (None, Some(reset)) => reset,
             (None, None) if group.is_none() => {
                 return Err(Failure::new(
-                    "auto.offset.reset=none says nothing about where to begin: this command obeys it \
-                     only with --group, or with --partition and --offset",
+                    "auto.offset.reset=none gives no offset to start from; use it with --group, or \
+                     with --partition and --offset",
                 ));
             }
             _ => place(args)?,
@@ -231,7 +231,7 @@ mod tests {
                 "Can't simultaneously",
             ),
             ("--consumer-property auto.offset.reset=bogus", "Invalid value bogus"),
-            ("--consumer-property auto.offset.reset=none", "says nothing about where to begin"),
+            ("--consumer-property auto.offset.reset=none", "gives no offset to start from"),
             ("--offset 5", "The partition is required"),
             ("--partition 0 --consumer-property group.id=g", "cannot be specified together"),
             ("--partition 0 --offset -5", "The provided offset value '-5' is incorrect"),

@@ -52,7 +52,7 @@ pub struct ShareConsumeArgs {
     /// share.acquire.mode, fetch.max.wait.ms, fetch.min.bytes, fetch.max.bytes, request.timeout.ms
     #[arg(long, visible_alias = "consumer-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
     command_property: Vec<String>,
-    /// A properties file with the same; the older name of --command-config
+    /// A file with consumer properties; the older name of --command-config
     #[arg(long, value_name = "FILE")]
     consumer_config: Option<PathBuf>,
     #[command(flatten)]

@@ -45,13 +45,13 @@ pub struct SharePerfArgs {
     /// The older name of --num-records
     #[arg(long, value_name = "N")]
     messages: Option<i64>,
-    /// The share group; a new one begins where its share.auto.offset.reset says
+    /// The share group; a new group starts at its share.auto.offset.reset
     #[arg(long, default_value = "perf-share-consumer")]
     group: String,
     /// How many consumers share the records
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=MAX_CONSUMERS))]
     threads: u16,
-    /// Bytes of one fetch [default: 1048576]
+    /// The maximum bytes to fetch in a request [default: 1048576]
     #[arg(long, value_name = "BYTES")]
     fetch_size: Option<i32>,
     /// Exit if no record arrives for this long
@@ -60,7 +60,7 @@ pub struct SharePerfArgs {
     /// Print a line for each consumer and interval
     #[arg(long)]
     show_detailed_stats: bool,
-    /// The length of that interval
+    /// The length of a reporting interval
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     reporting_interval: u64,
     /// Print a summary for each consumer
@@ -69,7 +69,7 @@ pub struct SharePerfArgs {
     /// How times are printed, as a pattern of Java's SimpleDateFormat; they are in UTC
     #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS")]
     date_format: String,
-    /// Leave out the names of the columns
+    /// Do not print the column names
     #[arg(long)]
     hide_header: bool,
     /// Print the metrics of each consumer at the end

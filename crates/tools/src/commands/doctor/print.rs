@@ -36,9 +36,11 @@ pub fn text(facts: &Facts, findings: &[Finding], ignored: usize) {
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
         (0, 0) if ignored > 0 => format!("{} ignored", counted(ignored, "critical finding")),
-        (0, 0) if !facts.unchecked.is_empty() => "no verdict, since not all was checked".to_owned(),
+        (0, 0) if !facts.unchecked.is_empty() => {
+            "no verdict, because some checks could not run".to_owned()
+        }
         (0, 0) if findings.iter().any(|note| note.check == Check::WrongAddress) => {
-            format!("{NO_PROBLEM} by this listener")
+            format!("{NO_PROBLEM} through this listener")
         }
         (0, 0) => NO_PROBLEM.to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
@@ -66,7 +68,7 @@ fn untried(facts: &Facts) -> Vec<String> {
     let of_clients = listeners.filter(|(_, listener)| !listener.is_inter_broker);
     let names = set_of(of_clients.map(|(name, _)| name));
     if !names.is_empty() {
-        untried.push(format!("requests by {}", named("listener", names)));
+        untried.push(format!("requests through {}", named("listener", names)));
     }
     let has_gateway = |broker: &Broker| {
         keys::GATEWAY_LISTENERS.iter().any(|key| broker.settings.get(key).is_some())

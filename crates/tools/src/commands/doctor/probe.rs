@@ -34,12 +34,12 @@ pub async fn run(cluster: &ClusterClient, facts: &mut Facts) -> Result<(), Failu
     let brokers = facts.open_brokers();
     for (id, broker) in &facts.brokers {
         if broker.serves() && !brokers.contains(id) {
-            let reason = format!("broker {id} is cordoned, and takes no new topic");
+            let reason = format!("broker {id} is cordoned, so it cannot host a new topic");
             facts.unchecked.entry(reason).or_default().insert(SUBJECT);
         }
     }
     if brokers.is_empty() {
-        note(facts, Trouble::Failed("no broker takes a new topic".to_owned()));
+        note(facts, Trouble::Failed("no broker can host a new topic".to_owned()));
         return Ok(());
     }
     let topic = new_topic(cluster, &brokers);

@@ -91,8 +91,8 @@ fn warn_of_misfit(topic: &str, option: usize, versions: &[u32]) {
     if !versions.is_empty() {
         let versions = Vec::from_iter(versions.iter().map(u32::to_string)).join(", ");
         eprintln!(
-            "WARN: key #{} does not fit these versions of {topic}-key, so it matches no record that \
-             was written with them: {versions}.",
+            "WARN: key #{} does not match these schema versions of {topic}-key, so it matches no \
+             record that was written with them: {versions}.",
             option + 1
         );
     }
@@ -123,8 +123,9 @@ impl Keys {
             if let Some(((topic, place, _), _)) = found.next_back().filter(|_| 0 < own && own < all)
             {
                 return Err(Failure::new(format!(
-                    "Nothing was erased. In {topic}, the bytes of key #{} also stand for another key, since only \
-                     some records with these bytes have a schema id in a header. To erase both, use --key-hex.",
+                    "Nothing was erased. In {topic}, the bytes of key #{} also represent another \
+                     key, because only some records with these bytes have a schema id in a header. \
+                     To erase both, use --key-hex.",
                     self.options[*place] + 1
                 )));
             }
@@ -149,8 +150,9 @@ impl Keys {
 pub fn misfit_failure(misfits: &BTreeMap<usize, String>) -> Option<Failure> {
     let (option, topic) = misfits.first_key_value()?;
     Some(Failure::new(format!(
-        "Key #{} fits no version of the subject {topic}-key, and no record with this text is known. Give it as \
-         `millrace consume --decode --property print.key=true` prints it, or give its bytes with --key-hex.",
+        "Key #{} matches no schema version of the subject {topic}-key, and no record with this \
+         text is known. Give it as `millrace consume --decode --property print.key=true` prints \
+         it, or give its bytes with --key-hex.",
         option + 1
     )))
 }

@@ -105,9 +105,10 @@ impl<'a> DeadLetters<'a> {
             for _ in 0..MAX_ROUNDS {
                 match Box::pin(self.wanted.order(topic, letters, output)).await {
                     Ok(id) => self.orders.extend(id),
-                    Err(why) => {
-                        failure::defer(format!("the dead letters in {topic} stay: {why}"), || {})
-                    }
+                    Err(why) => failure::defer(
+                        format!("the dead letters in {topic} were not erased: {why}"),
+                        || {},
+                    ),
                 }
             }
         }
@@ -118,7 +119,8 @@ impl<'a> DeadLetters<'a> {
         for (topic, letters) in &self.topics {
             if let Some(error) = &letters.failure {
                 let why = format!(
-                    "dead letters in {topic} may keep the keys; it cannot be read: {error}"
+                    "dead letters in {topic} may still contain the keys; the topic cannot be read: \
+                     {error}"
                 );
                 output.json(&json!({"deadLetterTopic": topic, "notSearched": error.to_string()}));
                 if is_denied(error) { eprintln!("WARN: {why}") } else { failure::defer(why, || {}) }
@@ -128,9 +130,9 @@ impl<'a> DeadLetters<'a> {
                 let places = set_of(options).into_iter().map(|option| format!("#{}", option + 1));
                 let places = join(places, ", ");
                 let why = format!(
-                    "the dead letters of key {places} stay in {topic}, since records of other \
-                     topics have that key there too, or more dead letters keep coming; \
-                     --topic {topic} erases all of them"
+                    "the dead letters of key {places} stay in {topic}, because dead letters from \
+                     other topics have the same key, or new dead letters keep arriving; --topic \
+                     {topic} erases all of them"
                 );
                 failure::defer(why, || {});
             }

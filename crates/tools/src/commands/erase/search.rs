@@ -66,13 +66,14 @@ pub async fn find<'a>(
             {
                 has_read_all = false;
                 eprintln!(
-                    "WARN: the records of {topic} are not shown, since that needs Read on it."
+                    "WARN: the records of {topic} are not shown, because that requires the Read \
+                     permission on the topic."
                 );
             }
             Err(error) => {
                 return Err(Failure::new(format!(
-                    "cannot search {topic}: {error}\nNothing was erased; --no-search orders the erasure \
-                     all the same."
+                    "cannot search {topic}: {error}\nNothing was erased; --no-search starts the \
+                     erasure without a search."
                 )));
             }
         }

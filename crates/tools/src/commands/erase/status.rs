@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
 
 /// What a cancelled erasure leaves.
-pub const AFTER_CANCELLING: &str = "What it has removed stays removed. Replicas and tiers that it has not reached serve the \
-    records again, until you erase the keys again.";
+pub const AFTER_CANCELLING: &str = "Records that were already removed stay removed. Replicas and \
+                                    tiers that the erasure has not reached serve the records \
+                                    again, until you erase the keys again.";
 
 /// Prints an erasure once it has ended or `wait` has passed. Fails unless it is complete. Returns how many copies of
 /// records it has removed.
@@ -31,7 +32,9 @@ pub async fn show(
     let mut backoff = LOOKS;
     loop {
         let erasure = cluster.describe_erasure(id).await?.ok_or_else(|| {
-            Failure::new(format!("The cluster knows no erasure {id}; --status alone lists them."))
+            Failure::new(format!(
+                "The cluster has no erasure {id}; --status without an id lists all erasures."
+            ))
         })?;
         let is_complete = erasure.completed_at.is_some();
         if is_complete || erasure.cancelled_at.is_some() || clock.now() >= deadline {
@@ -73,7 +76,7 @@ fn text(erasure: &Erasure) -> String {
     if erasure.cancelled_at.is_some() {
         return format!("Erasure {id} was cancelled. {AFTER_CANCELLING}");
     }
-    let mut lines = vec![format!("Erasure {id} is not complete. It waits for:")];
+    let mut lines = vec![format!("Erasure {id} is not complete. It is waiting for:")];
     lines.extend(waits_for.iter().map(|wait| format!("  {}", line(wait))));
     if waits_for.is_empty() {
         lines.push("  the last report of a broker".to_owned());
@@ -82,7 +85,9 @@ fn text(erasure: &Erasure) -> String {
     advice.sort_unstable();
     advice.dedup();
     lines.extend(advice.into_iter().map(str::to_owned));
-    lines.push(format!("It goes on by itself; see `millrace erase --status {id}`."));
+    lines.push(format!(
+        "The erasure continues in the background; see `millrace erase --status {id}`."
+    ));
     lines.join("\n")
 }
 
@@ -108,14 +113,17 @@ fn words(reason: WaitReason) -> (&'static str, &'static str) {
     match reason {
         WaitReason::Erasing => (
             "erasing",
-            "A running broker also waits for open transactions; its log names a replica that it cannot erase.",
+            "A running broker also waits for open transactions; if it cannot erase a replica, its \
+             log says which one.",
         ),
         WaitReason::Offline => ("offline", MOVE),
         WaitReason::Unregistered => ("not registered", MOVE),
         WaitReason::FailedDirectory => ("failed directory", MOVE),
-        WaitReason::Tier => {
-            ("tier", "A tier is rewritten by its partition's leader, which needs the object store.")
-        }
+        WaitReason::Tier => (
+            "tier",
+            "The partition's leader rewrites the tiered data, so it needs access to the object \
+             store.",
+        ),
     }
 }
 

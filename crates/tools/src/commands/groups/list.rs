@@ -33,7 +33,7 @@ pub struct AllGroupsArgs {
     /// List groups (the only action)
     #[arg(long)]
     list: bool,
-    /// Only groups of consumers, also those that only have offsets
+    /// Only consumer groups, including groups that only commit offsets
     #[arg(long)]
     consumer: bool,
     /// Only share groups

@@ -147,7 +147,7 @@ pub(super) fn read_plans(
     let Some(file) = &reset.from_file else { return Ok(None) };
     let plans = plan_file::read(file, (named.len() == 1).then(|| named[0].as_str()))?;
     for other in plans.keys().filter(|group| !groups.contains(group)) {
-        eprintln!("WARN: the lines of group {other:?} are skipped: no --group names it");
+        eprintln!("WARN: the lines of group {other:?} are skipped: it was not given with --group");
     }
     Ok(Some(plans))
 }

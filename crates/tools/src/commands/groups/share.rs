@@ -38,7 +38,7 @@ pub struct ShareGroupsArgs {
     /// A topic, or for a reset some of its partitions as TOPIC:0,1,2; may be repeated
     #[arg(long, value_name = "TOPIC", action = ArgAction::Append)]
     topic: Vec<String>,
-    /// All topics that the group has start offsets of
+    /// All topics for which the group has start offsets
     #[arg(long)]
     all_topics: bool,
     /// With --describe: show the members of the group
@@ -47,7 +47,8 @@ pub struct ShareGroupsArgs {
     /// With --describe: show start offsets and lag (the default)
     #[arg(long)]
     offsets: bool,
-    /// With --describe: the group's state. With --list: show states, or only groups in these
+    /// With --describe: show the group's state. With --list: show states, or list only groups in
+    /// the given states
     #[arg(long, value_name = "STATE,STATE,...", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
     /// With --describe: more columns
@@ -76,7 +77,7 @@ struct ShareAction {
     /// Reset the start offsets of a group that has no members
     #[arg(long)]
     reset_offsets: bool,
-    /// Delete a group's state of whole topics
+    /// Delete a group's offsets and delivery state for whole topics
     #[arg(long)]
     delete_offsets: bool,
 }

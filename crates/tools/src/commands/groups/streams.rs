@@ -38,7 +38,7 @@ pub struct StreamsGroupsArgs {
     /// A source topic, or some of its partitions as TOPIC:0,1,2; may be repeated
     #[arg(long, value_name = "TOPIC", action = ArgAction::Append)]
     input_topic: Vec<String>,
-    /// All source topics that the group has offsets of
+    /// All source topics for which the group has committed offsets
     #[arg(long)]
     all_input_topics: bool,
     /// With --describe: the members and their tasks
@@ -50,7 +50,8 @@ pub struct StreamsGroupsArgs {
     /// With --describe: the processors and state stores of the application
     #[arg(long)]
     topology: bool,
-    /// With --describe: the group's state. With --list: show states, or only groups in these
+    /// With --describe: show the group's state. With --list: show states, or list only groups in
+    /// the given states
     #[arg(long, value_name = "STATE,STATE,...", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
     /// With --describe: more columns

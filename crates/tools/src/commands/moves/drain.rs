@@ -37,13 +37,13 @@ enum Verb {
         /// The brokers; they may be down
         #[arg(value_name = "ID", required = true, value_delimiter = ',')]
         ids: Vec<i32>,
-        /// How long to wait at the end for the empty brokers to be stopped
+        /// How long to wait for you to stop the drained brokers
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         stop_timeout: u64,
         #[command(flatten)]
         options: MoveArgs,
     },
-    /// Count the replicas of brokers, before they are removed
+    /// Count the replicas on brokers, to check that the brokers can be removed
     Replicas(hosted::HostedArgs),
 }
 
@@ -108,10 +108,12 @@ fn plan(layout: &Layout, ids: &[BrokerId]) -> Result<Vec<Move>, Failure> {
 async fn undo(job: &mut Job, layout: &Layout, ids: &[BrokerId]) -> Result<(), Failure> {
     if job.journal.notes.partitions.is_empty() {
         let path = job.journal.path().display();
-        eprintln!("WARN: {path} has no way back for this cluster, so only the cordon is lifted.");
+        eprintln!(
+            "WARN: {path} has no rollback plan for this cluster, so only the cordon is removed."
+        );
     }
     let moves = job.way_back(layout)?;
-    if job.propose(layout, &moves, Some("Take the drain back?"))? {
+    if job.propose(layout, &moves, Some("Undo the drain?"))? {
         cordon(job, ids, None).await?;
         job.carry_out(layout, moves).await?;
         job.finish()?;
@@ -148,7 +150,7 @@ async fn retire(
         cluster.describe_quorum().await?.voters.iter().filter(|voter| ids.contains(&voter.id))
     {
         output.note(format!(
-            "Node {0} is also a controller; take it out of the quorum with `millrace quorum \
+            "Node {0} is also a controller; remove it from the quorum with `millrace quorum \
              remove-controller --controller-id {0}`.",
             voter.id
         ));
@@ -180,7 +182,8 @@ async fn retire(
     }
     for id in ids {
         output.note(format!(
-            "Broker {id} is empty and still runs; stop it, and run the command again to unregister it."
+            "Broker {id} is empty but still running; stop it, and run the command again to \
+             unregister it."
         ));
     }
     Ok(())

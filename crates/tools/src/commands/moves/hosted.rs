@@ -12,7 +12,10 @@ use crate::admin::join;
 
 /// Count the replicas of brokers.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 they have no replica, 1 that is not known, 2 they have some")]
+#[command(
+    after_help = "Exit codes: 0 the brokers have no replicas, 1 unknown, 2 the brokers have \
+                  replicas"
+)]
 pub struct HostedArgs {
     /// The brokers; they may be down or unknown
     #[arg(value_name = "ID", required = true, value_delimiter = ',')]
@@ -47,7 +50,7 @@ pub async fn run(args: HostedArgs) -> Result<(), Failure> {
     cluster.list_reassignments().await?;
     if layout.hidden_topics > 0 {
         return Err(Failure::new(
-            "Some topics were not counted; ask as a user with Describe on all topics.",
+            "Some topics were not counted; run the command as a user with Describe on all topics.",
         ));
     }
     Ok(())

@@ -79,9 +79,10 @@ impl Job {
     pub async fn survey(&self) -> Result<Layout, Failure> {
         if let Some(name) = self.cluster.list_reassignments().await?.keys().next() {
             return Err(Failure::new(format!(
-                "{} is being moved already; wait until `millrace reassign-partitions --list` shows \
-                 no move, or cancel them. If the move waits for a broker that is gone, give the partition \
-                 other brokers with `millrace reassign-partitions --execute --additional`.",
+                "{} is already being reassigned; wait until `millrace reassign-partitions --list` \
+                 shows no reassignment, or cancel the reassignments. If the move waits for a \
+                 broker that is gone, assign the partition to other brokers with `millrace \
+                 reassign-partitions --execute --additional`.",
                 partition_name(name)
             )));
         }
@@ -90,8 +91,8 @@ impl Job {
         refuse_if(
             hidden > 0,
             format!(
-                "This user may not describe {hidden} topic(s), so a plan would miss their replicas; \
-                 give it Describe on all topics, the internal ones too."
+                "This user may not describe {hidden} topic(s), so a plan would miss their \
+                 replicas; grant the user Describe on all topics, including internal topics."
             ),
         )?;
         Ok(layout)
@@ -109,7 +110,7 @@ impl Job {
         }));
         match moves.iter().flat_map(|planned| &planned.to).find(|id| layout.is_down(**id)) {
             Some(id) => {
-                Err(Failure::new(format!("The way back needs broker {id}; start it first.")))
+                Err(Failure::new(format!("The rollback needs broker {id}; start it first.")))
             }
             None => Ok(moves),
         }
@@ -145,8 +146,8 @@ impl Job {
         let stop = self.stop().clone();
         mover::run(&self.cluster, &mut self.journal, moves, self.args.pace, &stop).await?;
         if let Some(code) = stop.exit_code() {
-            let text = "Stopped: nothing moves, and no throttle is left. Run the command again to \
-                        go on, or with --undo to go back.";
+            let text = "Stopped: no partition is moving, and no throttle is left. Run the command \
+                        again to continue, or with --undo to roll back.";
             return Err(Failure::new(text).with_exit_code(code));
         }
         blocked.map(Failure::new).map_or(Ok(()), Err)
@@ -172,7 +173,7 @@ impl Job {
         self.journal.finish()?;
         if self.moved > 0 {
             let path = self.journal.path().display();
-            self.args.output.line(format!("{moved} --undo finds the way back in {path}."));
+            self.args.output.line(format!("{moved} The rollback plan for --undo is in {path}."));
         }
         Ok(())
     }

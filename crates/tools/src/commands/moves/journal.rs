@@ -97,7 +97,7 @@ impl Journal {
             refuse_if(
                 !is_own && !found.finished,
                 format!(
-                    "{name} belongs to the cluster {}; name another --state-file.",
+                    "{name} belongs to the cluster {}; choose another --state-file.",
                     found.cluster_id
                 ),
             )?;
@@ -156,7 +156,7 @@ impl Journal {
         };
         saved.map_err(|error| {
             let name = self.path.display();
-            Failure::new(format!("Cannot write {name}: {error}; name another --state-file."))
+            Failure::new(format!("Cannot write {name}: {error}; choose another --state-file."))
         })?;
         self.written = if grows { self.notes.partitions.len() } else { 0 };
         Ok(())

@@ -47,7 +47,8 @@ const SAMPLE_LIMIT: Duration = Duration::from_secs(3);
 /// How fast partitions move.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct Pace {
-    /// Limit what each broker sends and receives for the moves, as in 50000000 or 50M
+    /// Limit the bytes per second that each broker sends and receives for the moves, for example
+    /// 50000000 or 50M
     #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
     throttle: Option<u64>,
     /// How many partitions move at a time [default: 50, and more if they are small]
@@ -122,9 +123,10 @@ pub async fn clean_up(cluster: &ClusterClient, journal: &mut Journal) -> Result<
     })?;
     if let [(name, former), others @ ..] = &refused[..] {
         return Err(Failure::new(format!(
-            "The move of {} goes on without a throttle, as do {} other(s): too few of its former \
-             brokers ({}) have all records. Start those that are down, or give the partition \
-             other brokers with `millrace reassign-partitions --execute --additional`; then run the command again.",
+            "The move of {} continues without a throttle, as do {} other(s): too few of its former \
+             brokers ({}) have all records. Start the brokers that are down, or assign the \
+             partition to other brokers with `millrace reassign-partitions --execute \
+             --additional`; then run the command again.",
             partition_name(name),
             others.len(),
             join(former, ",")
@@ -197,7 +199,8 @@ async fn wait(
                 let name = partition_name(partition);
                 let to = join(to, ",");
                 return Err(Failure::new(format!(
-                    "Another command has changed the move of {name} to {to}; run this one again."
+                    "Another command has changed the move of {name} to {to}; run this command \
+                     again."
                 )));
             }
         }
@@ -249,7 +252,8 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
         text.to_uppercase().strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(1 << shift)
     });
     let positive = rate.filter(|rate| *rate > 0).map(i64::unsigned_abs);
-    positive.ok_or("give bytes a second above 0, with K, M or G for powers of 1024")
+    positive
+        .ok_or("expected bytes per second above 0, optionally with K, M or G for powers of 1024")
 }
 
 #[cfg(test)]

@@ -13,11 +13,14 @@ pub async fn run(args: MoveArgs) -> Result<(), Failure> {
     let path = job.journal.path().display();
     refuse_if(
         job.args.undo && job.journal.notes.partitions.is_empty(),
-        format!("There is no way back for this cluster in {path}; name the --state-file."),
+        format!(
+            "There is no rollback plan for this cluster in {path}; specify the right file with \
+             --state-file."
+        ),
     )?;
     let layout = job.survey().await?;
     let moves = if job.args.undo { job.way_back(&layout)? } else { plan(&layout)? };
-    if job.propose(&layout, &moves, (!moves.is_empty()).then_some("Carry out this plan?"))? {
+    if job.propose(&layout, &moves, (!moves.is_empty()).then_some("Execute this plan?"))? {
         job.carry_out(&layout, moves).await?;
         job.finish()?;
         job.print_result(&[]);
@@ -30,7 +33,7 @@ pub async fn run(args: MoveArgs) -> Result<(), Failure> {
 fn plan(layout: &Layout) -> Result<Vec<Move>, Failure> {
     match layout.loads().iter().find(|(id, load)| layout.is_down(**id) && load.replicas > 0) {
         Some((id, _)) => Err(Failure::new(format!(
-            "Broker {id} is down; start it, or give it up with `millrace broker drain {id}`."
+            "Broker {id} is down; start it, or remove it with `millrace broker drain {id}`."
         ))),
         None => Ok(planner::rebalance(layout)),
     }

@@ -59,10 +59,7 @@ pub fn print(layout: &Layout, moves: &[Move], output: Output) {
         .filter(|planned| layout.racks(&planned.to) < layout.racks(&planned.from))
         .count();
     if narrowed > 0 {
-        eprintln!(
-            "WARN: {narrowed} partition{} will lie in fewer racks than now.",
-            plural(narrowed)
-        );
+        eprintln!("WARN: {narrowed} partition{} will span fewer racks than now.", plural(narrowed));
     }
 }
 

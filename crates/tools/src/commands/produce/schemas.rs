@@ -10,22 +10,23 @@ use super::lines::LineReader;
 
 #[derive(Args, Debug)]
 pub(super) struct SchemaArgs {
-    /// Values are JSON, and are written with this schema of the registry: latest, a version, or id:N
+    /// Read values as JSON, and encode them with this schema from the registry: latest, a version,
+    /// or id:N
     #[arg(long, value_name = "SCHEMA", value_parser = choice)]
     value_schema: Option<SchemaChoice>,
-    /// The subject of that schema; TOPIC-value by default
+    /// The subject of the value schema; TOPIC-value by default
     #[arg(long, value_name = "SUBJECT", requires = "value_schema")]
     value_subject: Option<String>,
-    /// The message of that schema, if it is Protobuf; the first by default
+    /// The message type, if the value schema is Protobuf; the first by default
     #[arg(long, value_name = "NAME", requires = "value_schema")]
     value_message: Option<String>,
-    /// Keys are JSON, and are written with this schema; implies parse.key=true
+    /// Read keys as JSON, and encode them with this schema; implies parse.key=true
     #[arg(long, value_name = "SCHEMA", value_parser = choice)]
     pub(super) key_schema: Option<SchemaChoice>,
-    /// The subject of that schema; TOPIC-key by default
+    /// The subject of the key schema; TOPIC-key by default
     #[arg(long, value_name = "SUBJECT", requires = "key_schema")]
     key_subject: Option<String>,
-    /// The message of that schema, if it is Protobuf; the first by default
+    /// The message type, if the key schema is Protobuf; the first by default
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
 }
@@ -45,7 +46,10 @@ fn choice(word: &str) -> Result<SchemaChoice, &'static str> {
         None if word == "latest" => Ok(SchemaChoice::Latest),
         None => word.parse().map(SchemaChoice::Version),
     };
-    choice.map_err(|_| "write latest, a version, or id:N; `millrace schemas register` takes a file")
+    choice.map_err(|_| {
+        "expected latest, a version, or id:N; to use a schema file, first run `millrace schemas \
+         register`"
+    })
 }
 
 /// JSON that does not fit the first message of a Protobuf file may be meant as another one.

@@ -15,13 +15,13 @@ use crate::text_file;
 
 #[derive(Args, Debug)]
 pub(super) struct PayloadArgs {
-    /// Values are random letters, so many bytes each
+    /// Use random letters as values, with this size in bytes
     #[arg(long, value_name = "BYTES", group = "values")]
     record_size: Option<i32>,
     /// Values are drawn at random from this text file
     #[arg(long, value_name = "FILE", group = "values")]
     payload_file: Option<PathBuf>,
-    /// Values are the numbers from 0 on
+    /// Use increasing numbers from 0 as values
     #[arg(long, group = "values")]
     payload_monotonic: bool,
     /// What separates the values in the file
@@ -30,7 +30,7 @@ pub(super) struct PayloadArgs {
     /// Keys are the numbers below N
     #[arg(long, value_name = "N")]
     record_key_range: Option<i32>,
-    /// Records have no keys, the keys in turn, or keys at random
+    /// How keys are chosen: no keys, the key range in order, or at random
     #[arg(long, value_enum, default_value = "none", value_name = "KIND", ignore_case = true)]
     key_distribution: KeyDistribution,
     /// The seed of random keys and values

@@ -23,16 +23,20 @@ const LETTER_HEADER_BYTES: i64 = 16 << 10;
 pub(super) struct CreateArgs {
     #[command(flatten)]
     queue: Named,
-    /// The partitions of a new topic; any number of workers can share one [default: the cluster's]
+    /// The number of partitions, if the topic is new; any number of workers can share a partition
+    /// [default: the cluster's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// The replicas of both new topics [default: the cluster's]
+    /// The replication factor of the topic and the dead-letter topic, if they are new [default: the
+    /// cluster's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// How often a record is delivered before it is a dead letter [default: the cluster's, 5]
+    /// How many times a record is delivered before it becomes a dead letter [default: the
+    /// cluster's, 5]
     #[arg(long, value_name = "N")]
     deliveries: Option<u32>,
-    /// How long a worker may take for all records of one poll [default: the cluster's, 30000]
+    /// How long a worker may take to process all records of one poll [default: the cluster's,
+    /// 30000]
     #[arg(long, value_name = "MS")]
     lock_ms: Option<u32>,
 }
@@ -74,7 +78,8 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     }
     if let Err(error) = Box::pin(keep_as_much(cluster, name, &letters)).await {
         eprintln!(
-            "WARN: {letters} may keep less than {name}; compare their max.message.bytes and retention: {error}"
+            "WARN: {letters} may keep less data than {name}; compare their max.message.bytes and \
+             retention: {error}"
         );
     }
     cluster.alter_configs(ConfigKind::Group, name, &changes).await.map_err(&failed)?;
@@ -99,7 +104,7 @@ async fn check(cluster: &ClusterClient, name: &str) -> Result<(), Failure> {
     refuse_if(
         groups.iter().any(|group| group.id == name && !group.is_share()),
         format!(
-            "the group {name} exists, and is no share group; delete it, or choose another name"
+            "the group {name} exists, but is not a share group; delete it, or choose another name"
         ),
     )
 }
@@ -137,8 +142,9 @@ async fn keep_as_much(
                 raised.push((key, needs.to_string()));
             } else {
                 eprintln!(
-                    "WARN: {letters} has {key}={has}, and so keeps less than {queue}; to change that, run \
-                     `millrace configs --alter --topic {letters} --add-config {key}={needs}`"
+                    "WARN: {letters} has {key}={has}, so it keeps less data than {queue}; to \
+                     change that, run `millrace configs --alter --topic {letters} --add-config \
+                     {key}={needs}`"
                 );
             }
         }

@@ -48,7 +48,7 @@ pub(super) async fn delete(args: &DeleteArgs, output: Output) -> Result<(), Fail
             || !settings.contains_key(keys::DEAD_LETTER_TOPIC),
             |group| !group.is_share(),
         ),
-        format!("there is no queue {name}; `millrace share-groups list` shows the queues"),
+        format!("there is no queue {name}; `millrace queue list` shows the queues"),
     )?;
     let mut queue = Queue::read(cluster.clone(), name, group.is_some()).await?;
     refuse_if(
@@ -70,7 +70,8 @@ pub(super) async fn delete(args: &DeleteArgs, output: Output) -> Result<(), Fail
     let stopped = |what: String| {
         move |error| {
             Failure::new(format!(
-                "the queue {name} may be partly deleted; run this again: cannot delete {what}: {error}"
+                "the queue {name} may be partly deleted; run the command again: cannot delete \
+                 {what}: {error}"
             ))
         }
     };
@@ -161,7 +162,7 @@ async fn check_rights(cluster: &ClusterClient, parts: &Parts) -> Result<(), Fail
         refuse_if(
             operations & Operation::Delete.bit() == 0,
             format!(
-                "this client lacks the Delete permission on the {kind} {name}; nothing is deleted"
+                "this client lacks the Delete permission on the {kind} {name}; nothing was deleted"
             ),
         )
     })
@@ -221,9 +222,6 @@ async fn check_nothing_is_lost(queue: &mut Queue, topics: &BTreeSet<&str>) -> Re
     }
     refuse_if(
         !losses.is_empty(),
-        format!(
-            "the queue {name} has {}; to delete it all the same, add --force",
-            losses.join(", and ")
-        ),
+        format!("the queue {name} has {}; to delete it anyway, add --force", losses.join(", and ")),
     )
 }

@@ -57,13 +57,15 @@ const MAX_CLOCK_SKEW_MS: i64 = 1000;
 pub(super) struct RedriveArgs {
     #[command(flatten)]
     queue: Named,
-    /// Another topic that dead letters may be sent to, besides the topic with the queue's name
+    /// Also allow sending dead letters back to this topic. By default, only the topic with the
+    /// queue's name is allowed
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Send the letters at these offsets, which the bookmark has passed, in place of those that wait
+    /// Send the dead letters at these offsets, which an earlier redrive has already passed, instead
+    /// of the waiting ones
     #[arg(long, value_name = "[PARTITION:]FIRST[-LAST]", value_parser = parse_letters)]
     again: Option<Letters>,
-    /// Only count them
+    /// Only count the dead letters, without sending them
     #[arg(long)]
     dry_run: bool,
 }
@@ -82,7 +84,9 @@ fn parse_letters(text: &str) -> Result<Letters, String> {
         (Ok(partition), Ok(first), Ok(last)) if first <= last => {
             Ok(Letters { partition, offsets: Offset(first)..Offset(last.saturating_add(1)) })
         }
-        _ => Err("write an offset of the dead-letter topic, or a range such as 10-19".to_owned()),
+        _ => {
+            Err("expected an offset in the dead-letter topic, or a range such as 10-19".to_owned())
+        }
     }
 }
 
@@ -122,7 +126,7 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
     let Queue { cluster, name, .. } = queue;
     let topic = queue.setting(keys::DEAD_LETTER_TOPIC).ok_or_else(|| {
         Failure::new(format!(
-            "the queue {name} keeps no dead letters; `millrace queue create` changes that"
+            "the queue {name} has no dead-letter topic; `millrace queue create` adds one"
         ))
     })?;
     let mut waiting = queue.waiting_letters(topic).await?;
@@ -132,7 +136,8 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
         refuse_if(
             offsets.end > bookmark,
             format!(
-                "--again takes only offsets of {} below {bookmark}; the others wait for a plain run",
+                "--again accepts only offsets of {} below {bookmark}; to send later dead letters, \
+                 run redrive without --again",
                 partition_name(&partition)
             ),
         )?;
@@ -143,7 +148,7 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
         let readers = other_readers(cluster, name, &queue.topics(), false).await;
         if !readers.is_empty() {
             eprintln!(
-                "WARN: these groups get the records a second time too: {}",
+                "WARN: these groups also receive the records a second time: {}",
                 join(readers, ", ")
             );
         }
@@ -171,8 +176,8 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
     text.extend(topics.iter().map(|(topic, count)| format!("\n{count} to the topic {topic}")));
     if sent_before > 0 {
         text += &format!(
-            "\n{sent_before} left out, because another run has sent or passed them; --again \
-             with other offsets than before sends them again"
+            "\n{sent_before} left out, because another run has already sent or skipped them; to \
+             send them again, use --again with a different range of offsets"
         );
     }
     output.print(
@@ -227,9 +232,9 @@ fn check_age(original: &ConsumerRecord, letter: &ConsumerRecord) -> Result<(), F
     refuse_if(
         timestamp.get().saturating_sub(letter.timestamp.get()) > MAX_CLOCK_SKEW_MS,
         format!(
-            "it has no copy, and the record at offset {offset} of {topic}-{partition} is younger \
-             than it, so the topic was created again or a producer's clock is ahead; if that is the \
-             right record, send it yourself"
+            "the dead letter has no copy of its record, and the record at offset {offset} of \
+             {topic}-{partition} is newer than the dead letter, so the topic was recreated or a \
+             producer's clock is ahead; if that is the right record, send it yourself"
         ),
     )
 }
@@ -267,15 +272,16 @@ impl Redrive<'_> {
                 refuse_if(
                     may_pass || self.args.again.is_some(),
                     format!(
-                        "stopped at offset {offset} of {topic}-{index}: {}\nThe same command goes on there.",
+                        "stopped at offset {offset} of {topic}-{index}: {}\nRun the same command \
+                         again to continue from there.",
                         why.message
                     ),
                 )?;
                 return Err(Failure::new(format!(
-                    "stopped at offset {offset} of {topic}-{index}, after {} dead letter(s): {}\n\
-                     The next run begins there. To leave that dead letter out, run `millrace \
-                     share-groups reset-offsets {}{REDRIVE_SUFFIX} --topic {topic}:{index} --to-offset {} \
-                     --execute`.",
+                    "stopped at offset {offset} of {topic}-{index}, after {} dead letter(s): \
+                     {}\nThe next run starts at that offset. To skip that dead letter, run \
+                     `millrace share-groups reset-offsets {}{REDRIVE_SUFFIX} --topic \
+                     {topic}:{index} --to-offset {} --execute`.",
                     self.sent.values().sum::<u64>(),
                     why.message,
                     self.queue.name,
@@ -295,7 +301,7 @@ impl Redrive<'_> {
         }
         let cluster = &self.queue.cluster;
         let bookmark = format!("{}{REDRIVE_SUFFIX}", self.queue.name);
-        let failed = cannot(format!("note the progress in the share group {bookmark}"));
+        let failed = cannot(format!("save the progress in the share group {bookmark}"));
         let present = cluster.share_progress(&bookmark).await.map_err(&failed)?;
         if present.get(partition).is_some_and(|present| present.start > next) {
             return Ok(());
@@ -417,7 +423,7 @@ impl Redrive<'_> {
             Ok(None)
         };
         let Some(source) = Source::named_by(&letter) else {
-            return skipped("it is no dead letter");
+            return skipped("it is not a dead letter");
         };
         if source.group != self.queue.name {
             return Ok(None);
@@ -426,15 +432,15 @@ impl Redrive<'_> {
         // Any client that may write a dead letter chooses its headers.
         if *topic != self.queue.name && !self.args.topics.contains(topic) {
             return Err(Failure::new(format!(
-                "it names the topic {topic:?}, which is not the queue's own; if the queue's records come \
-                 from there too, name it with --topic"
+                "it comes from the topic {topic:?}, which is not the queue's own; if the queue \
+                 also reads that topic, allow it with --topic"
             )));
         }
         if !self.queue.progress.contains_key(&source.partition) {
             return match self.exists(&source.partition).await? {
                 false => skipped("its partition does not exist any more"),
                 true => Err(Failure::new(format!(
-                    "the queue does not read {} now; start a worker of that topic",
+                    "the queue does not read {} now; start a worker for that topic",
                     partition_name(&source.partition)
                 ))),
             };
@@ -447,7 +453,11 @@ impl Redrive<'_> {
                     check_age(&original, &letter)?;
                     letter = original;
                 }
-                None => return skipped("it has no copy, and its original is deleted"),
+                None => {
+                    return skipped(
+                        "it has no copy of its record, and the original record is deleted",
+                    );
+                }
             }
         }
         let ConsumerRecord { key, value, headers, .. } = letter;

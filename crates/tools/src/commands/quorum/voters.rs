@@ -21,7 +21,8 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
 pub(super) struct AddArgs {
-    /// The controller's node.id; without it, --command-config names the controller's own properties
+    /// The controller's node.id; without this option, pass the controller's own properties file as
+    /// --command-config
     #[arg(short = 'i', long, value_name = "ID")]
     controller_id: Option<i32>,
     /// Print what would be done
@@ -34,10 +35,10 @@ pub(super) struct RemoveArgs {
     /// The controller's node.id
     #[arg(short = 'i', long, value_name = "ID", allow_negative_numbers = true)]
     controller_id: i32,
-    /// The id of its metadata directory [default: the one that votes]
+    /// The id of the controller's metadata directory [default: the id of the current voter]
     #[arg(short = 'd', long, value_name = "ID", allow_hyphen_values = true)]
     controller_directory_id: Option<String>,
-    /// Remove its registration too; a controller that still runs registers again
+    /// Also unregister the controller; a controller that is still running registers again
     #[arg(long)]
     unregister: bool,
     /// Print what would be done
@@ -110,8 +111,8 @@ impl Candidate {
             tokio::time::sleep(JOIN_INTERVAL).await;
         }
         Err(Failure::new(format!(
-            "No controller {id} observes the quorum; start it, and check its process.roles and the \
-             controller listener in its advertised.listeners."
+            "Controller {id} is not an observer of the quorum; start it, and check its \
+             process.roles and the controller listener in its advertised.listeners."
         )))
     }
 
@@ -227,7 +228,7 @@ impl RemoveArgs {
         voters.iter().find(|voter| voter.id == id).map(|voter| voter.directory_id).ok_or_else(
             || {
                 let ids = java::list(voters.iter().map(|voter| voter.id));
-                Failure::new(format!("Controller {id} is no voter; the voters are {ids}."))
+                Failure::new(format!("Controller {id} is not a voter; the voters are {ids}."))
             },
         )
     }

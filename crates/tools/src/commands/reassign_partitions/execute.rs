@@ -29,7 +29,7 @@ const ALREADY_ACTIVE: &str = "Cannot execute because there is an existing partit
 /// The options of `--execute`.
 #[derive(Args, Debug)]
 pub struct ExecuteArgs {
-    /// Execute although reassignments are in progress, for instance to change their throttle
+    /// Execute even if reassignments are in progress, for example to change their throttle
     #[arg(long)]
     additional: bool,
     /// Limit the moves between brokers to this rate on each broker

@@ -55,7 +55,7 @@ pub async fn assignment(
         if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
             let is_invalid = topic.error_code == ErrorCode::InvalidTopicException.code();
             let why = is_invalid
-                .then(|| format!("{name:?} is no valid name of a topic; correct it in the file."));
+                .then(|| format!("{name:?} is not a valid topic name; correct it in the file."));
             ClientError::check(topic.error_code, why)?;
         }
         for partition in topic.partitions {

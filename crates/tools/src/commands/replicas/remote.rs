@@ -80,11 +80,11 @@ impl Logs for Remote<'_> {
                     }
                     let reached = fetched.high_watermark;
                     if reached < goal {
-                        Some(format!("it stays at offset {reached}, before {goal}"))
+                        Some(format!("it is stuck at offset {reached}, before {goal}"))
                     } else {
                         let is_cold = from < self.offset_of(place, EARLIEST_LOCAL).await?;
                         is_cold
-                            .then(|| format!("it does not get offset {from} from its object store"))
+                            .then(|| format!("it cannot read offset {from} from its object store"))
                     }
                 }
             };

@@ -100,12 +100,12 @@ impl Repair<'_> {
                 Ok(Some((damaged[0], whole.copied().collect())))
             }
             Cure::NoneWhole => Err(Failure::new(
-                "each replica that could be copied from lacks something, so a copy would drop \
-                 records for good; save the partition's directory on each broker",
+                "every replica that could be the source is missing records, so a copy would lose \
+                 records permanently; save the partition's directory on each broker",
             )),
             Cure::Undecided => Err(Failure::new(
-                "the records do not show which replica is right; look at them with `millrace \
-                 dump-log`, and name the right broker with --trust",
+                "the records do not show which replica is correct; inspect them with `millrace \
+                 dump-log`, and specify the correct broker with --trust",
             )),
         }
     }
@@ -178,8 +178,8 @@ impl Repair<'_> {
         refuse_if(
             begins_within.map_err(|unreadable| Failure::new(unreadable.why))?,
             format!(
-                "its log begins within a batch, which version 0.1.0 cannot copy; when \
-                 broker {damaged} runs a later one, add --upgraded"
+                "its log begins within a batch, which version 0.1.0 cannot copy; when broker \
+                 {damaged} runs a later version, add --upgraded"
             ),
         )
     }
@@ -222,7 +222,7 @@ impl Repair<'_> {
             }
             refuse_if(
                 grown_at.elapsed() > STALL_LIMIT,
-                format!("the copy on broker {broker} does not grow; look at that broker's log"),
+                format!("the copy on broker {broker} makes no progress; check that broker's log"),
             )?;
             tokio::time::sleep(COPY_PAUSE).await;
         }
@@ -271,7 +271,7 @@ impl Repair<'_> {
         while self.state().await?.replicas != replicas {
             refuse_if(
                 began.elapsed() > cluster.request_timeout(),
-                format!("its move to brokers {list} does not end; bring them in sync"),
+                format!("its move to brokers {list} does not finish; bring them in sync"),
             )?;
             tokio::time::sleep(PAUSE).await;
         }

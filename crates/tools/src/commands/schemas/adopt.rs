@@ -21,13 +21,15 @@ const REGISTRY_PROTOCOL: &str = "sr";
 /// The arguments of `adopt`.
 #[derive(Args, Debug)]
 pub struct AdoptArgs {
-    /// Only read the topic, and list what will answer differently. The other registry may still run
+    /// Only read the topic, and list where the built-in registry will respond differently. The
+    /// other registry may still be running
     #[arg(long)]
     dry_run: bool,
-    /// End the brokers' registry, and leave its topic to another one
+    /// Stop the built-in registry, so that another registry can use its topic
     #[arg(long, conflicts_with = "dry_run")]
     undo: bool,
-    /// Adopt more schemas than the registry may hold. It then takes no new ones, and its leader may refuse new groups
+    /// Adopt even if the schemas exceed the registry's size limit. The registry then refuses new
+    /// schemas, and the broker that leads it may refuse new groups
     #[arg(long, conflicts_with = "undo")]
     force: bool,
     #[command(flatten)]
@@ -47,7 +49,9 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         cluster
             .alter_configs(ConfigKind::Topic, SCHEMAS, &[(REGISTRY_MARK, Some("false"))])
             .await?;
-        let line = "_schemas is an ordinary topic now. Topics with schema validation take no records until you turn that off, or adopt again. If you delete it, a new registry gives its ids to other schemas.";
+        let line = "_schemas is an ordinary topic now. Topics with schema validation refuse all \
+                    records until you turn validation off, or adopt again. If you delete _schemas, \
+                    a new registry reuses its ids for other schemas.";
         output.print(line, &json!({"adopted": false}));
         return Ok(());
     }
@@ -78,12 +82,12 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
     if adopts {
         if let Some(offset) = loss {
             Box::pin(note_loss(&cluster, offset)).await?;
-            output.line("_schemas may lack schemas, so new ones get much higher ids.");
+            output.line("_schemas may be missing schemas, so new schemas get much higher ids.");
         }
         Box::pin(set_mark(&cluster)).await?;
     }
     let verb = match (was_adopted, adopts) {
-        (true, _) => "The brokers' registry has already",
+        (true, _) => "The built-in registry already has",
         (_, true) => "Adopted",
         _ => "Would adopt",
     };
@@ -122,7 +126,8 @@ async fn obstacle(
 ) -> Result<Option<String>, ClientError> {
     // A restore holds its topics with another policy, until they are complete.
     if setting(cluster, "cleanup.policy").await? != "compact" {
-        let why = "_schemas lacks cleanup.policy=compact, so it may lack schemas; if a restore fills it, finish that, and else set the policy first";
+        let why = "_schemas does not have cleanup.policy=compact, so it may be missing schemas; if \
+                   a restore is writing to it, finish the restore; otherwise set the policy first";
         return Ok(Some(why.to_owned()));
     }
     if cluster.fetch_topic(SCHEMAS, false).await?.partitions.len() != 1 {
@@ -134,8 +139,9 @@ async fn obstacle(
     let status: Value = serde_json::from_slice(&status.body).unwrap_or_default();
     Ok(status["maxBytes"].as_u64().filter(|limit| !forces && bytes as u64 > *limit).map(|limit| {
         format!(
-            "the schemas take {bytes} bytes, and the brokers' registry holds at most {limit}; give the \
-             brokers more memory, or add --force, after which new schemas and perhaps new groups are refused"
+            "the schemas need {bytes} bytes, and the built-in registry holds at most {limit}; give \
+             the brokers more memory, or add --force, after which new schemas and perhaps new \
+             groups are refused"
         )
     }))
 }
@@ -148,7 +154,7 @@ async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
     });
     let Some(group) = running else { return Ok(()) };
     Err(Failure::new(format!(
-        "another schema registry still runs, in the group {}; stop all its servers first",
+        "another schema registry is still running, in the group {}; stop all its servers first",
         group.id
     )))
 }

@@ -20,7 +20,7 @@ pub(super) async fn ensure_none(
         Ok(described) if described.kind == GroupKind::Streams && !described.members.is_empty() => {
             return Err(Failure::new(format!(
                 "Streams group '{group}' still has members, and --force cannot remove them. Stop \
-                 all instances of the application, and wait until their sessions have ended."
+                 all instances of the application, and wait until their sessions have expired."
             )));
         }
         described => described?.members,

@@ -18,25 +18,25 @@ use crate::time;
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(super) struct Target {
-    /// To this offset, or the nearest there is
+    /// Reset to this offset, or to the nearest available offset
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// To the first record as new as YYYY-MM-DDThh:mm:ss.sss
+    /// Reset to the first record at or after YYYY-MM-DDThh:mm:ss.sss
     #[arg(long, value_name = "DATETIME")]
     to_datetime: Option<String>,
-    /// To the first record that is at most as old as PnDTnHnMnS
+    /// Reset to the first record that is at most as old as PnDTnHnMnS
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<String>,
-    /// To the first offset
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// To what a CSV file says in lines of TOPIC,PARTITION,OFFSET
+    /// Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// By so many records forward, or back if negative
+    /// Shift the offsets by this number; a negative number shifts them back
     #[arg(long, value_name = "N")]
     shift_by: Option<i64>,
 }

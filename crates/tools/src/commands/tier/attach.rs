@@ -23,28 +23,28 @@ const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 
 #[derive(Args, Debug)]
 pub struct AttachArgs {
-    /// The old cluster's folder below millrace.remote.url [default: the only one]
+    /// The old cluster's folder under millrace.remote.url [default: the only folder]
     #[arg(long, value_name = "FOLDER", allow_hyphen_values = true)]
     from: Option<String>,
     /// Only the topic with this name, or in this folder; may be repeated
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// The replicas of each partition [default: the cluster's default]
+    /// The replication factor of the attached topics [default: the cluster's default]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting for all attached topics, over the one that they had; may be repeated
+    /// A setting for all attached topics, overriding their previous value; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting_of)]
     config: Vec<(String, String)>,
-    /// Delete segments that no manifest lists, as after an upload that was cut short
+    /// Delete segments that no manifest lists, for example after an interrupted upload
     #[arg(long)]
     drop_unlisted: bool,
-    /// On brokers with a master key, take tiers that were written without one
+    /// Accept unencrypted tiered data even though the brokers have a master key
     #[arg(long)]
     allow_plain: bool,
     /// Only show the topics
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub async fn run(args: &AttachArgs, output: Output) -> Result<(), Failure> {
     let store = site.ask(request(StoreStep::Inspect)).await?;
     let topics = choose(site.topics().await?, &args.topic, &store.store)?;
     if topics.is_empty() {
-        output.line(format!("{} has no topic that this cluster lacks.", store.store));
+        output.line(format!("{} has no topic that is missing from this cluster.", store.store));
         return Ok(());
     }
     print_topics(&topics, output);
@@ -78,8 +78,8 @@ pub async fn run(args: &AttachArgs, output: Output) -> Result<(), Failure> {
     }
     if !args.yes {
         let question = format!(
-            "Attach these topics? The objects in {} then belong to this cluster, and go when you \
-             delete the topics. The cluster that wrote them must be gone.",
+            "Attach these topics? The objects in {} then belong to this cluster, and are deleted \
+             when you delete the topics. The cluster that wrote them must be gone.",
             store.store
         );
         confirm(&question, "Nothing was changed")?;
@@ -109,7 +109,7 @@ impl Site {
         }
         let ManageStoreResponse { store, mut homes, .. } =
             site.ask(request(StoreStep::Inspect)).await?;
-        let none = format!("{store} has no folder of a cluster; check millrace.remote.url.");
+        let none = format!("{store} contains no cluster folder; check millrace.remote.url.");
         let several =
             format!("{store} has several clusters; choose one with --from: {}", homes.join(", "));
         site.home = homes.pop().ok_or_else(|| Failure::new(none))?;
@@ -140,7 +140,7 @@ impl Site {
         let mut left = Duration::from_millis(wait_ms.unsigned_abs());
         if !left.is_zero() {
             let seconds = wait_ms.unsigned_abs().div_ceil(1_000);
-            eprintln!("Waiting {seconds} s to see whether another cluster uses the store.");
+            eprintln!("Waiting {seconds} s to see whether another cluster uses the object store.");
         }
         while !left.is_zero() {
             tokio::time::sleep(left.min(LOOK)).await;
@@ -149,7 +149,7 @@ impl Site {
             refuse_if(
                 now.generation != generation && !now.is_owner,
                 "Nothing was changed: the cluster that wrote these objects is running. Copy its \
-                 topics with `millrace backup` and `millrace restore`, or stop it for good.",
+                 topics with `millrace backup` and `millrace restore`, or stop it permanently.",
             )?;
         }
         self.ask(ManageStoreRequest { generation, ..request(StoreStep::Enter) }).await.map(drop)
@@ -211,7 +211,8 @@ fn choose(
         return Err(Failure::new(match problem.filter(|one| !one.problem.is_empty()) {
             Some(topic) => format!("cannot attach {}: {}", topic.folder, topic.problem),
             None => format!(
-                "{store} has no topic {name} that this cluster lacks; --dry-run lists them."
+                "{store} has no topic {name} that is missing from this cluster; --dry-run lists \
+                 the topics that can be attached."
             ),
         }));
     }
@@ -225,15 +226,15 @@ async fn check_names(cluster: &ClusterClient, topics: &[FoundTopic]) -> Result<(
     let mut taken = Vec::new();
     for FoundTopic { name, .. } in topics.iter().filter(|topic| topic.problem.is_empty()) {
         let twice = format!(
-            "Nothing was changed: two folders have a topic {name}, which was made anew; give the \
-             folder that you want to --topic."
+            "Nothing was changed: two folders have a topic {name}, because the topic was deleted \
+             and created again; pass the folder that you want to --topic."
         );
         refuse_if(!names.insert(name), twice)?;
         taken.extend(cluster.has_topic(name).await?.then_some(name));
     }
     let why = format!(
-        "Nothing was changed: this cluster has other topics with the names {}; delete them, or \
-         choose others with --topic.",
+        "Nothing was changed: this cluster already has different topics with the names {}; delete \
+         them, or select other topics with --topic.",
         join(&taken, ", ")
     );
     refuse_if(!taken.is_empty(), why)?;

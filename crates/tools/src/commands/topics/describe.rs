@@ -32,10 +32,10 @@ pub(super) struct Only {
     /// Only partitions with fewer replicas in sync than min.insync.replicas
     #[arg(long)]
     under_min_isr_partitions: bool,
-    /// Only partitions with just min.insync.replicas in sync
+    /// Only partitions with exactly min.insync.replicas replicas in sync
     #[arg(long)]
     at_min_isr_partitions: bool,
-    /// Only topics with settings of their own
+    /// Only topics that override default settings
     #[arg(long)]
     pub(super) topics_with_overrides: bool,
 }

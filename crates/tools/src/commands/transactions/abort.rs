@@ -24,13 +24,13 @@ pub struct AbortArgs {
     /// The first offset of the transaction, as find-hanging prints it
     #[arg(long, value_name = "OFFSET")]
     start_offset: Option<i64>,
-    /// In place of --start-offset: the producer of the transaction
+    /// Instead of --start-offset: the producer id of the transaction
     #[arg(long, value_name = "ID")]
     producer_id: Option<i64>,
-    /// With --producer-id: its epoch
+    /// With --producer-id: the producer epoch
     #[arg(long, value_name = "EPOCH")]
     producer_epoch: Option<i16>,
-    /// With --producer-id: its latest coordinator epoch
+    /// With --producer-id: the producer's latest coordinator epoch
     #[arg(long, value_name = "EPOCH")]
     coordinator_epoch: Option<i32>,
 }

@@ -44,7 +44,7 @@ pub struct HangingArgs {
     /// With --topic: search only this partition
     #[arg(long, value_name = "NUMBER")]
     partition: Option<i32>,
-    /// How long a transaction may be idle
+    /// How long a transaction may be idle before it is checked for hanging
     #[arg(long, value_name = "MINUTES", default_value_t = 15)]
     max_transaction_timeout: i32,
 }

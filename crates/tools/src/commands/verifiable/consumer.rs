@@ -45,13 +45,13 @@ pub struct VerifiableConsumerArgs {
     /// Be a static member with this id
     #[arg(long, value_name = "ID")]
     group_instance_id: Option<String>,
-    /// End after so many records; -1 for no end
+    /// Exit after this many records; -1 for no limit
     #[arg(long, value_name = "N", default_value_t = -1)]
     max_messages: i32,
     /// Print each record too
     #[arg(long)]
     verbose: bool,
-    /// Commit from time to time without an event, not after each poll
+    /// Commit offsets periodically, without printing an event, instead of after each poll
     #[arg(long)]
     enable_autocommit: bool,
     /// Where to begin without a committed offset: earliest, latest or none

@@ -27,17 +27,17 @@ pub struct VerifiableProducerArgs {
     /// The topic to write to
     #[arg(long)]
     topic: String,
-    /// End after so many records; -1 for no end
+    /// Exit after this many records; -1 for no limit
     #[arg(long, value_name = "N", default_value_t = -1)]
     max_messages: i32,
-    /// Records a second; -1 for as many as possible
+    /// Records per second; -1 for no limit
     #[arg(long, value_name = "RECORDS/S", default_value_t = -1)]
     throughput: i32,
     /// Which replicas must have a record: 0 for none, 1 for the leader, -1 for those in sync. The
-    /// property of this name wins
+    /// acks property overrides this option
     #[arg(long, default_value_t = -1)]
     acks: i32,
-    /// The timestamp of the first record, in milliseconds since 1970; -1 for the present
+    /// The timestamp of the first record, in milliseconds since 1970; -1 for the current time
     #[arg(long, value_name = "MS", default_value_t = -1)]
     message_create_time: i64,
     /// Begin each value with this number and a dot

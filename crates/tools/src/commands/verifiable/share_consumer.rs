@@ -29,7 +29,7 @@ pub struct VerifiableShareConsumerArgs {
     /// The share group to join
     #[arg(long, value_name = "GROUP")]
     group_id: String,
-    /// End after so many acknowledgements; -1 for no end
+    /// Exit after this many acknowledgements; -1 for no limit
     #[arg(long, value_name = "N", default_value_t = -1)]
     max_messages: i32,
     /// Print each record too
@@ -38,7 +38,8 @@ pub struct VerifiableShareConsumerArgs {
     /// When records are acknowledged
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true, default_value = "auto")]
     acknowledgement_mode: Mode,
-    /// What becomes of the records, in turn by their offsets; a renewed one gets the next entry too
+    /// The acknowledgement types to apply, in rotation by offset; a renewed record then gets the
+    /// next type
     #[arg(long, value_name = "TYPE,...", value_enum, ignore_case = true, value_delimiter = ',')]
     ack_pattern: Vec<AcknowledgeType>,
     /// Sets share.auto.offset.reset of the group first: earliest or latest
@@ -52,9 +53,9 @@ pub struct VerifiableShareConsumerArgs {
 enum Mode {
     /// With the next fetch
     Auto,
-    /// At once
+    /// Immediately
     Sync,
-    /// With the next fetch, which follows at once
+    /// With the next fetch, which is sent immediately
     Async,
 }
 

@@ -10,12 +10,13 @@ use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 
 /// What a wrong address for clients does.
-pub const CLIENTS_FAIL: &str = "clients cannot reach the leaders there, so reads and writes fail";
+pub const CLIENTS_FAIL: &str =
+    "clients cannot reach the partition leaders on those brokers, so reads and writes fail";
 
 /// A finding about an address, with its advice.
 pub fn finding(severity: Severity, problem: String, effect: &str, commands: &Commands) -> Finding {
     let advice = "give each broker its own host and port in advertised.listeners, and restart it; \
-                  this shows what clients are told";
+                  this command shows the advertised addresses";
     let list = commands.line("cluster list-endpoints", "");
     Check::WrongAddress.found(severity, problem).effect(effect).step(advice, [list])
 }
@@ -39,7 +40,7 @@ pub fn loopback(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }
     let problem =
         format!("a loopback address is advertised only by {}", named("broker", local.keys()));
-    let effect = "clients on other machines cannot reach the leaders there";
+    let effect = "clients on other machines cannot reach the partition leaders on those brokers";
     vec![finding(Severity::Warning, problem, effect, commands)]
 }
 
@@ -61,7 +62,7 @@ pub fn other_listeners(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         if is_spread && is_local {
             vec![untried(
                 name,
-                "it is advertised on loopback, so clients on other machines fail there",
+                "it advertises a loopback address, so clients on other machines cannot use it",
             )]
         } else {
             other_listener(name, all, commands)
@@ -80,7 +81,7 @@ fn untried(name: &str, why: &str) -> Finding {
 fn other_listener(name: &str, all: &[(BrokerId, &Listener)], commands: &Commands) -> Vec<Finding> {
     let replicates = all.iter().any(|(_, listener)| listener.is_inter_broker);
     let effect = if replicates {
-        "brokers cannot replicate by that address, so acks=all waits or fails"
+        "brokers cannot replicate through that address, so writes with acks=all wait or fail"
     } else {
         "clients of that listener cannot reach every broker"
     };
@@ -90,7 +91,7 @@ fn other_listener(name: &str, all: &[(BrokerId, &Listener)], commands: &Commands
         Vec::from_iter(same.iter().map(|problem| found(format!("{problem}, for listener {name}"))));
     let mut closed = all.iter().filter_map(|(id, Listener { address, connection, .. })| {
         let why = connection.as_ref()?.as_ref().err()?;
-        Some(format!("broker {id} takes no connection at {address}: {why}"))
+        Some(format!("broker {id} does not accept connections at {address}: {why}"))
     });
     if all.iter().any(|(_, listener)| listener.connection == Some(Ok(()))) {
         findings.extend(closed.map(|problem| found(format!("on listener {name}, {problem}"))));

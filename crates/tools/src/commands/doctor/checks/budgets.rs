@@ -16,27 +16,31 @@ const WARNING_PERCENT: i64 = 70;
 
 /// The budgets that stay full for longer than a moment, each with its holders and the effect of a shortage.
 const LASTING: [(&str, &str, &str); 10] = [
-    ("connections", "connections of clients", "new clients are refused"),
-    ("gateways", "callers of the gateways and the console", "new callers are refused"),
+    ("connections", "client connections", "new clients are refused"),
+    (
+        "gateways",
+        "gateway and console connections",
+        "new gateway and console connections are refused",
+    ),
     (
         "nodes",
-        "connections of other nodes",
-        "connections from more nodes use up the connections for clients",
+        "connections from other nodes",
+        "additional node connections use the budget for client connections",
     ),
     (
         "waiting",
         "waiting requests and unread responses",
-        "fetches do not wait, and stalled clients are closed",
+        "fetches return without waiting, and stalled clients are disconnected",
     ),
     ("sessions", "fetch sessions", "new consumers send full fetches"),
-    ("share_sessions", "share sessions", "new workers of queues are refused"),
+    ("share_sessions", "share sessions", "new queue workers are refused"),
     ("coordinators", "groups and offsets", "new groups are refused"),
     ("transactions", "transactional ids", "the ids that have been idle longest expire early"),
     ("producers", "idempotent producers", "new producers are refused"),
     (
         "gateway_readers",
         "tails and consumers of the HTTP gateway",
-        "its readers wait or are refused",
+        "HTTP readers wait or are refused",
     ),
 ];
 
@@ -65,7 +69,7 @@ fn finding(
         return None;
     }
     let after_loss = if inherited > 0 {
-        format!(", or {}% once a broker is lost", percent + inherited)
+        format!(", or {}% if another broker fails", percent + inherited)
     } else {
         String::new()
     };
@@ -81,7 +85,7 @@ fn finding(
         .warning(format!(
             "{holders} use {percent}% of their budget of {size} on broker {broker}{after_loss}"
         ))
-        .effect(&format!("when it runs short, {effect}"));
+        .effect(&format!("when the budget runs out, {effect}"));
     let found = match &**name {
         "coordinators" => found.step(
             &format!("delete the empty groups that are no longer used{}{}", mirror_exception(facts), largest_families(facts)),
@@ -93,7 +97,7 @@ fn finding(
         ),
         "producers" => found.step("find the application that creates a producer for each record", []),
         _ => found.step(
-            "find the clients that hold them; the broker's log names those that it refuses",
+            "find the clients that hold them; the broker logs the clients that it refuses",
             [],
         ),
     };
@@ -104,7 +108,7 @@ fn finding(
 fn mirror_exception(facts: &Facts) -> &'static str {
     let mut groups = facts.groups.iter();
     let has_copies = groups.any(|(id, group)| mirrors::source_of_group(facts, id, group).is_some());
-    if has_copies { ", but none whose committed offsets a mirror copies" } else { "" }
+    if has_copies { ", except groups whose committed offsets a mirror copies" } else { "" }
 }
 
 /// Names the commonest beginnings of the ids of groups without members. An application that invents an id at each

@@ -14,8 +14,11 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let finding = |(id, age_ms): (&String, i64)| {
         Check::OpenErasure
             .warning(format!("erasure {id} has been open for {} s", age_ms / 1_000))
-            .effect("some disks or objects may still have its records")
-            .step("see what it waits for", [commands.line("erase", &format!("--status={id}"))])
+            .effect("some disks or objects may still contain the records to be erased")
+            .step(
+                "see what the erasure is waiting for",
+                [commands.line("erase", &format!("--status={id}"))],
+            )
             .step(
                 "if it cannot finish, cancel it, and erase the keys again later",
                 [commands.line("erase", &format!("--cancel={id}"))],

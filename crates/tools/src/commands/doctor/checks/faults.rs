@@ -51,16 +51,17 @@ impl Case<'_> {
     fn down(&self) -> Finding {
         let id = self.id;
         let finding = Check::BrokerDown.warning(format!("broker {id} is down: {}", self.silence()));
-        let advice = "read the end of its log, and start it; if its disks are lost, start it with the same \
-            node.id on newly formatted disks";
+        let advice = "check the end of its log, and start the broker; if its disks are lost, start \
+                      it with the same node.id on newly formatted disks";
         self.offer_drain(
             finding.step(advice, []).step(WATCH, self.watch()),
-            "if it is gone for good",
+            "if the broker is permanently gone",
         )
     }
 
     fn cut_off(&self) -> Finding {
-        let problem = format!("broker {} runs, but has no session with the controller", self.id);
+        let problem =
+            format!("broker {} is running, but has no session with the controller", self.id);
         let advice =
             "check its network path to the controllers, and its log for authentication failures";
         let command = self.commands.line("quorum", "describe --status");
@@ -81,7 +82,8 @@ impl Case<'_> {
         }
         let led =
             self.facts.partitions.values().filter(|partition| partition.leader == Some(id)).count();
-        let problem = format!("broker {id} is not fenced, but does not answer here: {why}");
+        let problem =
+            format!("broker {id} is not fenced, but does not answer from this machine: {why}");
         let advice = "check its load, its certificate, the firewall and its advertised.listeners";
         Check::BrokerUnreachable
             .found(Severity::critical_if(led > 0), problem)
@@ -116,7 +118,7 @@ impl Case<'_> {
         let mut problem = format!("{place} is {state}: {free} of {total} are free");
         // Sizes are asked for by partition, and the console lists none in a large cluster.
         if self.facts.has_partitions {
-            problem = format!("{problem}, logs take {}", size(by_topic.values().sum()));
+            problem = format!("{problem}, and logs use {}", size(by_topic.values().sum()));
         }
         let finding = Check::DiskFull.found(Severity::critical_if(is_full), problem).step(
             "enlarge the disk, delete other files on it, or rebalance the brokers",
@@ -133,23 +135,24 @@ impl Case<'_> {
     fn slow(&self, path: &str) -> Finding {
         let (place, Directory { state, .. }) = self.directory(path);
         let finding = Check::DiskSlow.warning(if state.is_slow {
-            format!("{place} is so slow that the broker gives up its leaderships")
+            format!("{place} is so slow that the broker hands leadership to other brokers")
         } else {
             format!("{place} is slow: records wait {} ms for a sync (median)", state.sync_ms)
         });
-        let advice = "on its machine, look for other load on the disk, and for errors";
+        let advice =
+            "on the broker's machine, check for other load on the disk, and for disk errors";
         let finding = finding.step(advice, ["iostat -x 1 5; dmesg | tail".to_owned()]);
-        self.offer_drain(finding, "if it stays slow")
+        self.offer_drain(finding, "if the disk stays slow")
     }
 
     fn damaged(&self) -> Finding {
         let replicas = counted(self.damaged_replicas_of(self.id), "replica");
         let problem = format!("broker {} has damaged or missing records in {replicas}", self.id);
-        let advice = "its log names them, and it fetches them again if another replica has them; \
-                      if damage returns, replace the disk";
-        let if_it_stays = "if this finding stays, partitions that it leads may take no requests; \
-                           put the files back from a copy and restart it, or follow \"Damaged data\" \
-                           in the manual";
+        let advice = "the broker's log lists the replicas, and the broker fetches the records \
+                      again if another replica has them; if the damage recurs, replace the disk";
+        let if_it_stays = "if this finding persists, partitions that the broker leads may be \
+                           unavailable; restore the files from a copy and restart the broker, or \
+                           follow \"Damaged data\" in the manual";
         Check::DamagedData
             .found(Severity::Critical, problem)
             .step(advice, [])
@@ -167,8 +170,8 @@ impl Case<'_> {
         let members = waiting.flat_map(|partition| partition.isr.iter().chain(&partition.eligible));
         let awaited = set_of(members.copied().filter(|other| *other != self.id));
         let problem = format!(
-            "broker {} did not stop cleanly, or its files have changed since; it leads only after \
-             it has been compared with a second replica",
+            "broker {} did not stop cleanly, or its files have changed since; it can lead only \
+             after its log has been compared with a second replica",
             self.id
         );
         let advice = format!("start {}", named("broker", awaited));
@@ -178,16 +181,19 @@ impl Case<'_> {
     fn idle(&self) -> Finding {
         let has_leaders = self.impact.leaderless.is_empty();
         let check = if has_leaders { Check::ReplicasBehind } else { Check::NoLeader };
-        let advice = "read its log: it may be stopping, lack a log directory, or have lost records";
-        let problem = format!("broker {} runs, but does not serve some of its replicas", self.id);
+        let advice = "check the broker's log: the broker may be stopping, be missing a log \
+                      directory, or have lost records";
+        let problem =
+            format!("broker {} is running, but does not serve some of its replicas", self.id);
         let mut finding = check.warning(problem);
         let has_lost_isr = |name: &&TopicPartition| {
             let partition = &self.facts.partitions[*name];
             partition.isr.is_empty() && partition.replicas.len() > 1
         };
         if self.impact.leaderless.iter().any(has_lost_isr) {
-            let lost = "the replicas that were in sync have lost their disks or records; if no such disk \
-                returns, start all brokers that have kept theirs, and run the election below";
+            let lost = "the in-sync replicas have lost their disks or records; if none of those \
+                        disks can be recovered, start all brokers that still have their disks, and \
+                        run the election below";
             finding = finding.step(lost, []);
         }
         finding.step(advice, []).step(WATCH, self.watch())
@@ -212,8 +218,9 @@ impl Case<'_> {
                 .warning(format!("{problem}, and replication is throttled"))
                 .step("remove the throttle", lift)
         };
-        let warning = "a leader's broker has damaged or missing records; if its log names one of \
-                       these partitions, this broker may have their only copy, so keep its files";
+        let warning = "the leader's broker has damaged or missing records; if its log mentions one \
+                       of these partitions, the lagging broker may have the only copy, so keep the \
+                       lagging broker's files";
         if has_damaged_leader { finding.step(warning, []) } else { finding }
     }
 
@@ -242,7 +249,8 @@ impl Case<'_> {
         }
         let arguments = "--election-type unclean --path-to-json-file";
         finding.step(
-            "as a last resort, LOSE the records that the running replicas lack, and let them lead",
+            "as a last resort, elect the running replicas as leaders, and LOSE the records that \
+             they do not have",
             self.commands.with_plan("leader-election", arguments, &plan),
         )
     }

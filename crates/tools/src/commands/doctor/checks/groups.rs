@@ -63,14 +63,17 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
                 .step("start its consumers, and watch the lag", command("--describe"))
                 .step("if it is no longer used, delete it", command("--delete"))
         } else {
-            let advice = "find the members of these partitions; repair them, or add more";
+            let advice =
+                "find the members that read these partitions; fix them, or add more members";
             let finding = Check::GroupBehind.warning(format!("group {name} is {lag}"));
             finding.step(advice, command("--describe"))
         };
         if group.lags.values().any(|lag| lag.deleted > MARKER_ALLOWANCE) {
             let deleted = sum(group, |lag| lag.deleted);
             finding.severity = Severity::critical_if(group.state != "Empty");
-            finding.effects.push(format!("{deleted} records were deleted before it read them"));
+            finding
+                .effects
+                .push(format!("{deleted} records were deleted before the group read them"));
         }
         Some(finding)
     });
@@ -95,7 +98,8 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
                 format!("queue {name} drops its dead letters: {FEATURE} is {GROUP_LEVEL}");
             let upgrade = format!("upgrade --feature {FEATURE}={DEAD_LETTER_LEVEL}");
             let command = commands.line("features", &upgrade);
-            return Some(Check::DeadLetters.warning(problem).step("raise the level", [command]));
+            return Some(Check::DeadLetters.warning(problem).step("raise the feature \
+                level", [command]));
         }
         let shown = quoted(topic);
         let is_closed = |settings: &Settings| settings.is(keys::TAKES_DEAD_LETTERS, "false");
@@ -104,15 +108,16 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             let change = format!("--alter --group {name} --add-config {other}");
             (
                 "has a name that brokers refuse",
-                "name another topic",
+                "choose another topic",
                 commands.line("configs", &change),
             )
         } else if facts.topics.get(topic).is_some_and(is_closed) {
             let command = commands.alter_topic(topic, &format!("--add-config {enable}"));
-            ("is not enabled for them", "enable it", command)
+            ("is not enabled for dead letters", "enable it", command)
         } else if facts.topics.get(topic).is_some_and(is_compacted) {
             let command = commands.alter_topic(topic, "--add-config cleanup.policy=delete");
-            ("is compacted, and refuses those without a key", "end its compaction", command)
+            ("is compacted, so it refuses dead letters without a key", "turn compaction \
+                off", command)
         } else if facts.has_all_topics && !facts.partitions.contains_key(&(topic.clone(), 0)) {
             let create = format!("--create --topic {shown} --config {enable}");
             ("does not exist", "create it", commands.line("topics", &create))
@@ -121,7 +126,8 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         };
         let problem = format!("queue {name} cannot write dead letters: the topic {shown} {why}");
         let effect =
-            "their records stay locked, and a partition stops when all its locks are taken";
+            "the failed records stay locked, and delivery from a partition stops when it reaches \
+             its limit of locked records";
         Some(Check::DeadLetters.warning(problem).effect(effect).step(advice, [command]))
     });
     findings.collect()
@@ -141,8 +147,8 @@ pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let unrest = unrest(facts, group)?;
         let mut finding = Check::GroupRebalances.warning(format!("group {name} {unrest}"));
         finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
-        let advice = "find the member that crashes or polls too seldom; lower its max.poll.records, \
-                      or raise its max.poll.interval.ms";
+        let advice = "find the member that crashes or polls too rarely; lower its \
+                      max.poll.records, or raise its max.poll.interval.ms";
         let arguments = format!("--describe --members --verbose --group {name}");
         Some(finding.step(advice, [commands.line(verb(group), &arguments)]))
     });
@@ -154,12 +160,13 @@ fn not_ready(facts: &Facts, name: &str, group: &Group, commands: &Commands) -> O
     if group.rebalances.as_ref().is_some_and(|report| report.since_last_ms < NOT_READY_GRACE_MS) {
         return None;
     }
-    let problem =
-        format!("streams group {name} has no tasks: its topics are missing or do not fit");
+    let problem = format!(
+        "streams group {name} has no tasks: its topics are missing or do not match its topology"
+    );
     let mut finding = Check::GroupRebalances.warning(problem);
     finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
-    let advice = "its instances log which topic is missing, could not be created, or has the wrong \
-                  number of partitions; compare with the topics";
+    let advice = "the application's log says which topic is missing, could not be created, or has \
+                  the wrong number of partitions; compare that with the existing topics";
     Some(finding.step(advice, [commands.line("topics", "--describe")]))
 }
 
@@ -194,7 +201,8 @@ fn lateness(facts: &Facts, group: &Group) -> Option<String> {
     let unread = sum(group, |lag| lag.unread + lag.deleted);
     let delay = span(facts.max_delay_ms);
     let place = partitions(&late);
-    (!late.is_empty()).then(|| format!("{unread} records behind, over {delay} in {place}"))
+    (!late.is_empty())
+        .then(|| format!("{unread} records behind, with a delay of over {delay} in {place}"))
 }
 
 fn sum(group: &Group, part: fn(&Lag) -> i64) -> i64 {

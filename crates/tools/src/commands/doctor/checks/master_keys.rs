@@ -20,8 +20,9 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
     if !plain.is_empty() {
         let problem =
             format!("Encryption at rest is off on {} only", named("broker", plain.iter()));
-        let advice = "stop one such broker at a time, set millrace.encryption.key.file as on the \
-                      others, encrypt the files that it has, and start it";
+        let advice = "for one unencrypted broker at a time: stop it, set \
+                      millrace.encryption.key.file as on the other brokers, encrypt its existing \
+                      files, and start it";
         let encrypt = "millrace storage encrypt -c server.properties".to_owned();
         findings.push(Check::MasterKey.warning(problem).step(advice, [encrypt]));
     }
@@ -31,10 +32,10 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
         if let Some(finding) = differing(facts, id) {
             let is_unused = users.is_empty() && !current.contains(id) && unsure(facts).is_empty();
             let advice = if is_unused {
-                "no broker and no tier uses it, so remove it on all brokers"
+                "no broker and no tier uses this key, so remove it on all brokers"
             } else {
-                "keep these keys, and rotate to a new id with one key for all nodes; doctor then \
-                 says when they can go"
+                "keep these keys, and rotate to a new key id that has the same key on all nodes; \
+                 doctor then reports when the old keys can be removed"
             };
             findings.push(finding.step(advice, []));
         } else if !users.is_empty() && !lacking.is_empty() {
@@ -43,7 +44,7 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
             let finding = Check::MasterKey.warning(problem);
             let finding =
                 finding.effect("data that was encrypted with this key cannot be read there");
-            findings.push(finding.step("add the key there, below the first line", []));
+            findings.push(finding.step("add the key on those brokers, below the first line", []));
         } else if !current.contains(id) {
             findings.push(not_current(facts, id, &users));
         }
@@ -63,9 +64,12 @@ fn unreadable(facts: &Facts) -> Option<Finding> {
     let first = facts.brokers.values().find_map(|broker| broker.keys.as_ref()?.problem.as_ref())?;
     let failing = with_keys(facts, |keys| keys.problem.is_some());
     let problem =
-        format!("The master keys cannot be renewed on {}", named("broker", failing.iter()));
+        format!("The master keys cannot be reloaded on {}", named("broker", failing.iter()));
     let finding = Check::MasterKey.warning(problem).effect(first);
-    Some(finding.step("correct that before the next start, which needs the keys", []))
+    Some(
+        finding
+            .step("fix this before the next restart, because a broker needs the keys to start", []),
+    )
 }
 
 /// Brokers with a store read what the others have sealed, so one id must be one key.
@@ -81,7 +85,9 @@ fn differing(facts: &Facts, id: &str) -> Option<Finding> {
         return None;
     }
     let others = named("broker", others.iter());
-    let problem = format!("The master key '{id}' of broker {first} is another key on {others}");
+    let problem = format!(
+        "The master key '{id}' of broker {first} differs from the key with that id on {others}"
+    );
     let finding = Check::MasterKey.warning(problem);
     Some(finding.effect(
         "tiered data that one broker encrypts with this key cannot be read by another broker",
@@ -102,17 +108,17 @@ fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
     if !users.is_empty() {
         let users = named("broker", users.iter());
         note(format!("The old master key '{id}' is still needed by {users}, for a disk or a tier"))
-            .step("keep it until all directories and tiers have changed to the current key", [])
+            .step("keep the key until all log directories and tiers use the current key", [])
     } else if !silent.is_empty() {
         let silent = named("broker", silent.iter());
         note(format!("The master key '{id}' may still be needed by {silent}"))
-            .step("keep it until all brokers run, with all their disks", [])
+            .step("keep the key until all brokers are running with all their disks", [])
     } else {
         note(format!("No broker and no tier uses the master key '{id}'"))
             .step("if it is the new key, make it the first line on all nodes", [])
             .step(
-                "if it is the old key, remove it; on a node that is only a controller, first see \
-                 which key it needs",
+                "if it is the old key, remove it; on a controller-only node, first check which key \
+                 the node needs",
                 ["millrace storage info -c server.properties".to_owned()],
             )
     }

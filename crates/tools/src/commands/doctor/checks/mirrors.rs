@@ -78,10 +78,13 @@ pub fn source_of_group(facts: &Facts, id: &str, group: &Group) -> Option<String>
 /// The note that replaces `group-behind` for groups without members that may run at a mirror's source.
 pub fn groups_at_source(mirror: &str, groups: &[String], commands: &Commands) -> Finding {
     let groups = named("group", groups);
-    let problem = format!("mirror {mirror} copies old records that {groups} did not read yet");
+    let problem = format!("mirror {mirror} copies old records that are still unread by {groups}");
     Check::GroupBehind
         .found(Severity::Note, problem)
-        .effect("a group has no members here while it runs at the source; in both clusters it would process records twice")
+        .effect(
+            "a group has no members here while it runs at the source; running it in both clusters \
+             would process records twice",
+        )
         .step("see where each group runs", describe(mirror, commands))
 }
 
@@ -105,14 +108,16 @@ fn old_offsets(
         let finding = if has_moved {
             Check::Mirror
                 .warning(format!("mirror {name} no longer copies the committed offsets of {groups}, which are {age} old"))
-                .effect("a group that has run in this cluster does not follow the source, and it has gone on there")
+                .effect("once a group has run in this cluster, its offsets are no longer copied, \
+                         but the group has continued at the source")
                 .effect("after a failover, its consumers would repeat or skip records")
                 .step("see where each group runs, and keep its consumers in one cluster", describe(name, commands))
         } else {
             Check::Mirror
                 .warning(format!("the committed offsets that mirror {name} has copied for {groups} are {age} old"))
-                .effect("after a failover, consumers would process the records since then again")
-                .step("see what the mirror waits for", describe(name, commands))
+                .effect("after a failover, consumers would process the records of that period \
+                         again")
+                .step("see what the mirror is waiting for", describe(name, commands))
         };
         Some(finding)
     });
@@ -124,27 +129,35 @@ fn failed_round(mirror: &str, problems: &[String], commands: &Commands) -> Findi
         "mirror {mirror} cannot copy all topics, settings, committed offsets or permissions"
     ));
     let finding = problems.iter().fold(finding, |finding, problem| finding.effect(problem));
-    finding.step("fix that; the mirror tries again by itself", describe(mirror, commands))
+    finding.step("fix the cause; the mirror retries automatically", describe(mirror, commands))
 }
 
 fn finding(mirror: &str, trouble: Trouble, topics: &str, commands: &Commands) -> Finding {
     match trouble {
         Trouble::Stopped => Check::Mirror
             .found(Severity::Critical, format!("mirror {mirror} has stopped in {topics}"))
-            .effect("the log of the source has diverged, and this cluster may have the last copy of \
-                some records")
+            .effect(
+                "the log of the source has diverged, and this cluster may have the last copy of \
+                some records",
+            )
             .step("see the reason, and the safe remedy for each topic", describe(mirror, commands)),
         Trouble::Unattended => Check::Mirror
-            .warning(format!("no process of mirror {mirror} copies {topics}"))
-            .effect("new records of the source do not arrive, and producers are refused here")
-            .step("start a mirror process with the mirror's properties file", [commands.line("mirror run", &file_of(mirror))]),
+            .warning(format!("no process of mirror {mirror} is copying {topics}"))
+            .effect("new records from the source are not copied, and these topics refuse producers")
+            .step(
+                "start a mirror process with the mirror's properties file",
+                [commands.line("mirror run", &file_of(mirror))],
+            ),
         Trouble::Behind => Check::Mirror
             .warning(format!("mirror {mirror} is behind its source in {topics}"))
             .effect("a failover would lose the records that are not copied yet")
-            .step("see its lag, and what it waits for", describe(mirror, commands)),
+            .step("see the mirror's lag, and what it is waiting for", describe(mirror, commands)),
         Trouble::Stale => Check::Mirror
             .warning(format!("mirror {mirror} is stale in {topics}"))
-            .effect("it was behind for longer than delete.retention.ms, and may keep keys that the source has deleted")
+            .effect(
+                "the mirror lagged for longer than delete.retention.ms, so the topics may keep \
+                 keys that the source has deleted",
+            )
             .step("see the safe remedy for each topic", describe(mirror, commands)),
     }
 }

@@ -64,9 +64,11 @@ pub fn certificates(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let (refusal, advice) = match (is_refused, left_ms < CERTIFICATE_WARNING_MS) {
             (true, _) => (
                 ", and the new key stores or trust stores are refused",
-                "correct them as the broker's log says",
+                "fix them; the broker's log gives the reason",
             ),
-            (false, true) => ("", "renew it; a broker reads these files again without a restart"),
+            (false, true) => {
+                ("", "renew the certificate; a broker reloads these files without a restart")
+            }
             (false, false) => continue,
         };
         let place = format!("{} of {}", named("listener", listeners), named("broker", &brokers));
@@ -103,11 +105,10 @@ pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     if let Some(first) = older.first() {
         let show = commands.line("features", &format!("describe --node-id {first}"));
         let problem = format!("an older version runs on {}", named("broker", &older));
-        return vec![
-            Check::Upgrade
-                .warning(problem)
-                .step("upgrade one broker at a time; this shows what a broker supports", [show]),
-        ];
+        return vec![Check::Upgrade.warning(problem).step(
+            "upgrade one broker at a time; this command shows what a broker supports",
+            [show],
+        )];
     }
     highest.retain(|name, level| *name != OPTIONAL_FEATURE && lacks(&facts.features, name, *level));
     if highest.is_empty() {
@@ -118,7 +119,7 @@ pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let problem =
         format!("the upgrade is not finalized: all brokers support {}", join(&levels, ", "));
     let arguments = format!("upgrade --feature {}", join(&levels, " --feature "));
-    let advice = "once you need no way back to the older version, finalize it";
+    let advice = "when you no longer need to roll back to the older version, finalize the upgrade";
     vec![Check::Upgrade.warning(problem).step(advice, [commands.line("features", &arguments)])]
 }
 
@@ -133,8 +134,8 @@ pub fn flapping(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let problem = format!("broker {id} was fenced {count} times in the last {minutes} minutes");
         let filter = "grep -o '^ *broker\\.[a-z.]*\\.ms=[^ ]*'";
         let show = commands.line("configs", &format!("--describe --all --broker {id} | {filter}"));
-        let advice = "look in its log for crashes, pauses and lost connections; if its machine stalls, \
-            raise broker.session.timeout.ms on all nodes";
+        let advice = "check the broker's log for crashes, pauses and lost connections; if its \
+                      machine stalls, raise broker.session.timeout.ms on all nodes";
         let effect = "each time, its partitions change leader, and producers without idempotence may \
              write records twice";
         Some(Check::BrokerFlaps.warning(problem).effect(effect).step(advice, [show]))

@@ -18,7 +18,12 @@ type Remedy = fn(&Facts, &[BrokerId], Vec<BrokerId>) -> Option<Vec<BrokerId>>;
 
 const RISKS: [(Check, &str, &str, Remedy); 2] = [
     (Check::SingleReplica, "only one replica", "a failed disk loses the records", add_replicas),
-    (Check::SingleRack, "all replicas in one rack", "they fail together", leave_rack),
+    (
+        Check::SingleRack,
+        "all replicas in one rack",
+        "a failure of that rack takes all replicas offline",
+        leave_rack,
+    ),
 ];
 
 /// Checks the partitions that can be moved.
@@ -45,7 +50,8 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let moves = commands.with_plan("reassign-partitions", arguments, &plan);
         let finding =
             check.warning(format!("partitions of {} have {risk}", named("topic", topics)));
-        let advice = "copy them to other brokers; add --throttle BYTES if they are large";
+        let advice =
+            "add replicas on other brokers; add --throttle BYTES if the partitions are large";
         (!plan.is_empty()).then(|| finding.effect(effect).step(advice, moves))
     });
     findings.collect()

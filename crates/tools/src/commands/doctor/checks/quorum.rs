@@ -23,13 +23,13 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for (id, _) in voters.iter().filter(|(id, age)| is_stale(**age) && !is_blamed(facts, **id)) {
-        let mut finding = Check::WeakQuorum.warning(format!("controller {id} is down or behind"));
+        let mut finding = Check::WeakQuorum.warning(format!("controller {id} is down or lagging"));
         finding.effects.extend(margin_without(facts, *id));
         findings.push(finding.step("start it, or check its log, disk and network", describe()));
     }
     if voters.len() < SAFE_VOTERS && facts.brokers.len() >= SAFE_VOTERS {
         let advice = "start more controllers, and add each with `millrace quorum add-controller \
-                      --controller-id ID` once it is an observer here";
+                      --controller-id ID` once this command lists it as an observer";
         let finding = Check::WeakQuorum
             .warning(format!("the quorum has only {}", counted(voters.len(), "voter")))
             .effect("if one controller fails, no partition gets a new leader");
@@ -67,16 +67,17 @@ fn lost(facts: &Facts, commands: &Commands) -> Finding {
     let recover = ["millrace quorum recover --config FILE".to_owned()];
     let describe = [commands.line("quorum", "describe --replication")];
     if is_gone {
-        let first = "if their old disks still exist, start them with those disks; otherwise stop all \
-            nodes, and make a controller that has metadata the only voter";
+        let first = "if their old disks still exist, start the controllers with those disks; \
+                     otherwise stop all nodes, and make a controller that has metadata the only \
+                     voter";
         let then = "start that controller, and then the other nodes; the lost controllers copy the \
-                    metadata, and vote again";
+                    metadata, and become voters again";
         return finding.step(first, recover).step(then, describe);
     }
     let start = "start the controllers that the brokers' logs report as unreachable, or repair the \
         network between them; then this command works again";
-    let otherwise = "only if the disks of a majority are lost for good: stop all nodes, and make a \
-                     controller that has metadata the only voter";
+    let otherwise = "only if the disks of a majority are permanently lost: stop all nodes, and \
+                     make a controller that has metadata the only voter";
     finding.step(start, describe).step(otherwise, recover)
 }
 

@@ -26,7 +26,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             finding
                 .effect("clients can use only the schemas that they or the brokers have cached")
                 .step(
-                    "read the log of the broker that leads its topic",
+                    "check the log of the broker that leads the registry's topic",
                     [commands.line("topics", "--describe --topic _schemas")],
                 ),
         );
@@ -36,7 +36,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     if let Some((topic, _)) = validated.filter(|_| status["error_code"] == Code::Foreign as u16) {
         let problem = format!("{topic} has schema validation, but _schemas is not adopted");
         let finding = Check::SchemaRegistry.found(Severity::Critical, problem);
-        findings.push(finding.effect("topics with validation take no records").step(
+        findings.push(finding.effect("topics with schema validation refuse all records").step(
             "turn validation off, or stop the other registry and adopt its topic",
             [commands.line("schemas adopt", "")],
         ));
@@ -85,7 +85,8 @@ fn conflict_finding(conflict: &Value, commands: &Commands) -> Finding {
     let id = &conflict["id"];
     if let Some(message) = conflict["ambiguousMessage"].as_str() {
         let problem = format!(
-            "clients number the messages inside {message} differently in version {version} of the subject {subject} (id {id})"
+            "clients disagree on the indexes of the messages nested in {message}, in version \
+             {version} of the subject {subject} (id {id})"
         );
         let deletion = format!("{} --schema-version {version}", quoted(subject));
         return Check::SchemaIds
@@ -101,7 +102,7 @@ fn conflict_finding(conflict: &Value, commands: &Commands) -> Finding {
     }
     let other = conflict["sameAs"]["subject"].as_str().unwrap_or_default();
     let problem = format!(
-        "one key schema has the id {id} in the subject {subject}, and the id {} in {other}",
+        "the same key schema has the id {id} in the subject {subject}, and the id {} in {other}",
         conflict["sameAs"]["id"]
     );
     Check::SchemaIds

@@ -18,7 +18,8 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
         findings.extend(report.folders.iter().map(|folder| describe(facts, *id, folder)));
         if let more @ 1.. = (report.count as usize).saturating_sub(report.folders.len()) {
             let problem = format!("broker {id} has set aside {}", counted(more, "more folder"));
-            let advice = "list the directories in its log directories whose names end in -stray";
+            let advice =
+                "in the broker's log directories, list the directories whose names end in -stray";
             findings.push(Check::SetAside.found(Severity::Note, problem).step(advice, []));
         }
     }
@@ -50,49 +51,58 @@ fn describe(facts: &Facts, id: BrokerId, folder: &StrayReport) -> Finding {
 
 /// The severity, the cause and the advice for a reason of [`StrayReport`].
 fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
-    const RESCUE: &str = "on that machine, read the records and produce again those that you need; \
-                          then remove the folder";
-    const READ: &str =
-        "nothing, unless records are missing; to read the records, run this on that machine";
+    const RESCUE: &str = "on the broker's machine, read the records, and produce the ones that you \
+                          need again; then remove the directory";
+    const READ: &str = "nothing, unless records are missing; to read the records, run this on the \
+                        broker's machine";
     match reason {
-        "cut" => (Severity::Warning, "they were committed, and the leader lacks them", RESCUE),
-        "diverged" => (
+        "cut" => (
             Severity::Warning,
-            "two directories had the log, and the copy in use may lack these records",
+            "the records were committed, but the leader does not have them",
             RESCUE,
         ),
-        "duplicate" => {
-            (Severity::Note, "two directories had the log, and the copy in use continues it", READ)
-        }
+        "diverged" => (
+            Severity::Warning,
+            "the log existed in two directories, and the copy in use may not have these records",
+            RESCUE,
+        ),
+        "duplicate" => (
+            Severity::Note,
+            "the log existed in two directories, and the copy in use continues this one",
+            READ,
+        ),
         "repaired" => (Severity::Note, "a repair replaced this copy", READ),
         "unerased" => (
             Severity::Warning,
             "a repair replaced this copy, which may still have erased keys",
-            "remove the directory, unless a second node was also faulty and its last records \
-             are missing; to read the records, run this on that machine",
+            "remove the directory, unless a second node was also faulty and its last records are \
+             missing; to read the records, run this on the broker's machine",
         ),
         "doubtful" => (
             Severity::Note,
-            "the cluster continued without this node, and may have acknowledged some of them",
+            "the cluster continued without this node, and may have acknowledged some of these \
+             records",
             READ,
         ),
         "torn" => (
             Severity::Warning,
-            "they were committed, and the broker could not read the log past that point at \
+            "the records were committed, and the broker could not read the log past that point at \
              startup",
-            "if another replica had the records, just remove the directory; otherwise, on \
-             that machine, read the records and produce the ones that you need again",
+            "if another replica had the records, just remove the directory; otherwise, on the \
+             broker's machine, read the records and produce the ones that you need again",
         ),
-        "unmarked" => {
-            (Severity::Note, "nothing showed that this last segment belongs to the log", READ)
-        }
+        "unmarked" => (
+            Severity::Note,
+            "the broker could not confirm that this last segment belongs to the log",
+            READ,
+        ),
         "reassigned" => (Severity::Note, "the partition has moved to other brokers", READ),
         _ => (
             Severity::Note,
-            "no replica of the cluster belongs to it, and it may be the only copy",
-            "if the topic was deleted on purpose, remove the directory; otherwise follow \
-             \"Records that are set aside\" in the manual; on that machine, this reads the \
-             records",
+            "the cluster metadata has no replica for this directory, and it may be the only copy",
+            "if the topic was deleted on purpose, remove the directory; otherwise follow \"Records \
+             that are set aside\" in the manual; to read the records, run this on the broker's \
+             machine",
         ),
     }
 }

@@ -23,7 +23,7 @@ const DANGERS: &[Danger] = &[
         key: keys::UNCLEAN_ELECTION,
         applies: |topic, replicas| replicas > 1 && topic.is(keys::UNCLEAN_ELECTION, "true"),
         value: "true",
-        effect: "a replica that lacks acknowledged records can become leader, and they are lost",
+        effect: "an out-of-sync replica can become leader, which loses acknowledged records",
         safe_value: "false",
     },
     Danger {
@@ -52,7 +52,7 @@ const DANGERS: &[Danger] = &[
             topic.is(keys::DURABILITY, "page-cache") && !topic.is(keys::FLUSH_MESSAGES, "1")
         },
         value: "page-cache",
-        effect: "a power cut of all replicas loses acknowledged records",
+        effect: "a power failure on all replicas loses acknowledged records",
         safe_value: "fsync",
     },
 ];
@@ -79,7 +79,7 @@ pub fn of_topics(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         }));
         let problem = format!("{key} is {value} for {}", named("topic", topics.keys()));
         (!topics.is_empty())
-            .then(|| check.warning(problem).effect(effect).step("change it", changes))
+            .then(|| check.warning(problem).effect(effect).step("change the setting", changes))
     });
     findings.collect()
 }
@@ -98,18 +98,19 @@ pub fn of_brokers(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }));
     let finding = Check::TransactionVerification
         .warning(format!("{key} is false on {}", named("broker", off.keys())))
-        .effect("a late batch of an older client can open a transaction that never ends");
-    vec![finding.step("change it", changes)]
+        .effect("a delayed batch from an older client can open a hanging transaction");
+    vec![finding.step("change the setting", changes)]
 }
 
 /// Finds throttles without a reassignment, or notes the reassignment.
 pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let Some(moves) = &facts.moves else { return Vec::new() };
     if !moves.is_empty() {
-        let problem = format!("a reassignment moves {}", partitions(&Vec::from_iter(moves.keys())));
+        let problem =
+            format!("a reassignment is moving {}", partitions(&Vec::from_iter(moves.keys())));
         let list = commands.line("reassign-partitions", "--list");
-        let advice = "watch it; if a throttle slows it down, execute its plan again with --additional and \
-            a higher --throttle";
+        let advice = "watch its progress; if a throttle slows it down, execute its plan again with \
+                      --additional and a higher --throttle";
         return vec![Check::Reassignment.found(Severity::Note, problem).step(advice, [list])];
     }
     let topics = Vec::from_iter(facts.topics.keys().filter(|topic| is_throttled(facts, topic)));
@@ -127,9 +128,12 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let changes =
         brokers.keys().map(lift).chain(topics.iter().map(|topic| lift_throttle(commands, topic)));
     let finding = Check::Throttle
-        .warning(format!("no partition moves, but a throttle is set for {}", places.join(" and ")))
-        .effect("a throttled replica that leaves the ISR returns slowly, or never");
-    vec![finding.step("remove it", changes)]
+        .warning(format!(
+            "no partition is being reassigned, but a throttle is set for {}",
+            places.join(" and ")
+        ))
+        .effect("a throttled replica that leaves the ISR rejoins slowly, or never");
+    vec![finding.step("remove the throttle", changes)]
 }
 
 /// Whether a topic lists throttled replicas.

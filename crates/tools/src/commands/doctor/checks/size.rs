@@ -21,15 +21,18 @@ fn near_limit(partitions: usize, commands: &Commands) -> Option<Finding> {
             format!("the cluster has {partitions} of at most {MAX_CLUSTER_PARTITIONS} partitions");
         let excess = partitions + 1 - WARNING_PARTITIONS;
         let advice = format!(
-            "delete unused topics with at least {} in all, by `millrace topics --delete \
-             --topic REGEX`; these commands list all topics, and the topics that groups read",
+            "delete unused topics with at least {} in all, using `millrace topics --delete --topic \
+             REGEX`; these commands list all topics, and the topics that groups read",
             counted(excess, "partition")
         );
         let lists =
             [commands.line("topics", "--list"), commands.line("groups", "--describe --all-groups")];
         Check::PartitionLimit
             .warning(problem)
-            .effect("at the limit new topics are refused, also those for groups and transactions")
+            .effect(
+                "at the limit, new topics are refused, including the internal topics for groups \
+                 and transactions",
+            )
             .step(&advice, lists)
     })
 }

@@ -114,7 +114,7 @@ fn a_missing_replica_is_blamed_on_one_cause() {
         broker(facts, 3).report = Some(NodeReport { damaged_replicas: 12, ..Default::default() });
         leave_isr(facts, 3);
     });
-    check("Critical damaged-data, Warning replicas-behind", "may have their only copy", |facts| {
+    check("Critical damaged-data, Warning replicas-behind", "may have the only copy", |facts| {
         broker(facts, 1).report = Some(NodeReport { damaged_replicas: 1, ..Default::default() });
         leave_isr(facts, 3);
     });
@@ -184,7 +184,7 @@ fn a_disk_is_found_before_the_broker_gives_it_up() {
 
 #[test]
 fn the_size_of_logs_is_told_only_if_partitions_were_listed() {
-    for (has_partitions, words) in [(true, "are free, logs take"), (false, "are free\"")] {
+    for (has_partitions, words) in [(true, "are free, and logs use"), (false, "are free\"")] {
         check("Warning disk-full", words, |facts| {
             facts.has_partitions = has_partitions;
             let disk = broker(facts, 1).directories.entry("/data".into()).or_default();
@@ -354,7 +354,7 @@ fn a_problem_of_the_store_is_one_finding_and_critical_once_topics_need_it() {
     ] {
         let fail =
             |facts: &mut Facts| (1..=3).for_each(|id| store_problem(facts, id, kind, 30_000));
-        check(&format!("Warning {name}"), "the store of brokers 1, 2, 3", fail);
+        check(&format!("Warning {name}"), "the object store of brokers 1, 2, 3", fail);
         check(&format!("Critical {name}"), "cannot read s3://b/1-2.log", |facts| {
             fail(facts);
             inherit(facts, keys::TIERED, "true");
@@ -372,7 +372,7 @@ fn a_problem_of_the_store_is_one_finding_and_critical_once_topics_need_it() {
 
 #[test]
 fn a_cluster_that_does_not_own_its_store_is_not_told_to_delete_records() {
-    check("Critical store-not-owned", "does not own its store", |facts| {
+    check("Critical store-not-owned", "does not own its object store", |facts| {
         inherit(facts, keys::TIERED, "true");
         store_problem(facts, 1, TierProblem::NotOwner, 0);
         store_problem(facts, 2, TierProblem::MissingObject, 0);
@@ -402,7 +402,7 @@ fn a_schema_registry_is_named_if_it_is_silent_full_or_has_lost_ids() {
         ("", "", r#"{"conflicts": {"error_code": 404}}"#),
         (
             "Warning schema-ids",
-            "inside shop.Event differently in version 2 of the subject a-value",
+            "nested in shop.Event, in version 2 of the subject a-value",
             r#"{"conflicts": [{"subject": "a-value", "version": 2, "id": 7, "ambiguousMessage": "shop.Event"}]}"#,
         ),
         (
@@ -464,10 +464,10 @@ fn a_lost_object_is_named_with_its_partition() {
 #[test]
 fn late_uploads_are_critical_while_any_disk_fills() {
     check("", "", |facts| lag_uploads(facts, 1, 299_999));
-    check("Warning uploads-behind", "has had none for 300 s", |facts| {
+    check("Warning uploads-behind", "has uploaded nothing for 300 s", |facts| {
         lag_uploads(facts, 1, 300_000);
     });
-    check("Critical uploads-behind, Warning disk-full", "runs out on broker 2", |facts| {
+    check("Critical uploads-behind, Warning disk-full", "is running out on broker 2", |facts| {
         lag_uploads(facts, 1, 0);
         let disk = broker(facts, 2).directories.entry("/data".to_owned()).or_default();
         disk.total_bytes = 1_000;
@@ -528,7 +528,11 @@ fn brokers_with_a_store_need_the_same_key_under_one_id() {
         }
     };
     check("", "", |facts| differ(facts, None));
-    check("Warning master-key", "'one' of broker 1 is another key on broker 3", |facts| {
-        differ(facts, Some(TierReport::default()));
-    });
+    check(
+        "Warning master-key",
+        "'one' of broker 1 differs from the key with that id on broker 3",
+        |facts| {
+            differ(facts, Some(TierReport::default()));
+        },
+    );
 }

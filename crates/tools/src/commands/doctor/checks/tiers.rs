@@ -68,28 +68,29 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
     let (check, problem, advice) = match kind {
         TierProblem::WrongBucket => (
             Check::StoreWrong,
-            "is not this cluster's",
-            "correct millrace.remote.url and the region or endpoint there, and restart; or \
-             create the bucket, or mount the directory",
+            "does not belong to this cluster",
+            "fix millrace.remote.url and the region or endpoint on those brokers, and restart \
+             them; or create the bucket, or mount the directory",
         ),
         TierProblem::Denied => (
             Check::StoreDenied,
             "refuses access",
-            "allow reading, writing, listing and deleting below the URL; or correct the keys in \
-             millrace.remote.option.*, and restart",
+            "grant permission to read, write, list and delete under the URL; or fix the \
+             credentials in millrace.remote.option.*, and restart",
         ),
         TierProblem::Unavailable => (
             Check::StoreDown,
             "is unavailable",
-            "check the store and the network path to it; the brokers go on by themselves",
+            "check the object store and the network path to it; the brokers resume automatically",
         ),
-        _ => (Check::StoreWrong, "cannot be used", "correct what the message names"),
+        _ => (Check::StoreWrong, "cannot be used", "fix the cause that the message gives"),
     };
     let ids = set_of(reported.iter().map(|(id, _)| *id));
     let own = Vec::from_iter(reports(facts).filter(|(id, _)| ids.contains(id)));
     let longest = reported.iter().map(|(_, one)| *one).max_by_key(|one| one.since_ms);
     let longest = longest.expect("a kind is listed only with a report");
-    let problem = format!("the store of {} {problem}: {}", named("broker", &ids), longest.message);
+    let problem =
+        format!("the object store of {} {problem}: {}", named("broker", &ids), longest.message);
     let backlog = backlog(&own);
     let is_used =
         backlog.is_some() || facts.topics.values().any(|topic| topic.is(keys::TIERED, "true"));
@@ -113,13 +114,14 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
 fn not_owned(facts: &Facts, commands: &Commands, reported: &Reported<'_>) -> Finding {
     let cause = reported[0].1.message.trim_end_matches("; see `millrace doctor`");
     let is_used = facts.topics.values().any(|topic| topic.is(keys::TIERED, "true"));
-    let problem = format!("this cluster does not own its store: {cause}");
+    let problem = format!("this cluster does not own its object store: {cause}");
     let mut finding = Check::StoreNotOwned
         .found(Severity::critical_if(is_used), problem)
         .effect("new records stay on the disks, and records in the object store may be unreadable");
     finding.effects.extend(filling_disks(facts));
-    let advice = "if this cluster replaces the original, or has begun to, stop the producers of tiered \
-        topics and take over the object store. A clone for a test must not do that";
+    let advice = "if this cluster replaces the original cluster, or the takeover has already \
+                  begun, stop the producers of tiered topics and take over the object store. Never \
+                  do this on a clone for testing";
     finding.step(advice, [commands.line("tier adopt", "")])
 }
 
@@ -130,19 +132,19 @@ fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
     let partitions =
         named("partition", partitions.map(|(topic, index)| format!("{topic}-{index}")));
     let problem =
-        format!("the store has {state} objects of {partitions}: {}", reported[0].1.message);
+        format!("the object store has {state} objects of {partitions}: {}", reported[0].1.message);
     Check::TierDamaged
         .found(Severity::Critical, problem)
         .effect("consumers stop at those records, unless a broker still has them on its disk")
         .step(
-            "restore the objects from the bucket's versions; the brokers' logs name them. \
-             Remove any lifecycle rule that deletes or archives objects. If you have changed \
+            "restore the objects from the bucket's earlier object versions; the brokers' logs list \
+             them. Remove any lifecycle rule that deletes or archives objects. If you have changed \
              to another object store, copy the objects from the old one again",
             [],
         )
         .step(
-            "as a last resort, LOSE all records up to the end of the damage with millrace \
-             delete-records",
+            "as a last resort, run millrace delete-records, and LOSE all records up to the end of \
+             the damage",
             [],
         )
 }
@@ -155,13 +157,15 @@ fn late_uploads(
     let seconds = late.iter().map(|(_, tier)| tier.lag_ms).max()? / 1_000;
     let brokers = named("broker", late.iter().map(|(id, _)| id));
     let filling = filling_disks(facts);
-    let problem =
-        format!("the uploads of {brokers} are behind; a partition has had none for {seconds} s");
+    let problem = format!(
+        "the uploads of {brokers} are behind; one partition has uploaded nothing for {seconds} s"
+    );
     let mut finding = Check::UploadsBehind.found(Severity::critical_if(filling.is_some()), problem);
     finding.effects.extend(backlog(late).into_iter().chain(filling));
     let arguments = format!("--describe --all --broker {} | grep manager.cop", late[0].0);
-    let advice = "wait if a large topic was just enabled; otherwise check the network to the \
-                  store, and raise the rate and the threads of copying";
+    let advice = "wait if tiering was just enabled for a large topic; otherwise check the network \
+                  to the object store, and raise the upload rate limit and the number of copier \
+                  threads";
     Some(finding.step(advice, [commands.line("configs", &arguments)]))
 }
 
@@ -189,7 +193,7 @@ fn filling_disks(facts: &Facts) -> Option<String> {
     let brokers = filling_brokers(facts);
     (!brokers.is_empty()).then(|| {
         format!(
-            "disk space runs out on {}, and local retention cannot free it",
+            "disk space is running out on {}, and local retention cannot free it",
             named("broker", brokers)
         )
     })

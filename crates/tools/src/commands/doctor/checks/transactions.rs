@@ -22,7 +22,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             Diagnosis::of_open(partition, first_offsets[*partition], described, facts.now, &tool)
         }));
         if let Some(Diagnosis { missing, to_do, .. }) = diagnoses.first() {
-            let problem = format!("a transaction of producer {producer} lacks {missing}");
+            let problem = format!("a transaction of producer {producer} is waiting for {missing}");
             let aborts = diagnoses.iter().filter_map(|diagnosis| diagnosis.command.clone());
             let finding = Check::HangingTransaction.found(Severity::Critical, problem);
             findings
@@ -37,7 +37,8 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
                 Diagnosis::of(transaction, facts.now, &tool);
             let id = quoted(&transaction.id);
             let began = moment(began, facts.now);
-            let problem = format!("transaction {id} began at {began}, and lacks {missing}");
+            let problem =
+                format!("transaction {id} began at {began}, and is waiting for {missing}");
             let finding = Check::LongTransaction.warning(problem).effect(&held(&known));
             findings.push(finding.step(to_do.trim_end_matches(':'), command));
         }

@@ -36,18 +36,19 @@ pub fn factors(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let factor = values.filter_map(|value| value.parse::<usize>().ok()).max()?;
         if factor <= count && factor > count - cordoned.len() {
             let problem = format!(
-                "{key} is {factor}, but a cordon keeps new replicas from {}",
+                "{key} is {factor}, but a cordon prevents new replicas on {}",
                 named("broker", &cordoned)
             );
-            let advice = "add brokers; or if no drain is under way, lift the cordon";
+            let advice = "add brokers; or, if no drain is running, remove the cordon";
             let lift = |id| format!("--alter --broker {id} --delete-config cordoned.log.dirs");
             let lines = cordoned.iter().map(|id| commands.line("configs", &lift(id)));
             return Some(Check::TooFewBrokers.warning(problem).effect(effect).step(advice, lines));
         }
         let problem =
             format!("{key} is {factor}, but the cluster has {}", counted(count, "broker"));
-        let advice =
-            format!("add brokers, or set {key}={count} in the file of each node and restart it");
+        let advice = format!(
+            "add brokers, or set {key}={count} in the properties file of each node and restart it"
+        );
         (factor > count)
             .then(|| Check::TooFewBrokers.warning(problem).effect(effect).step(&advice, []))
     });
@@ -65,7 +66,7 @@ pub fn batch_limits(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     };
     let finding = |problem: String, line: String| {
         let found = Check::MessageSize.warning(problem).effect("producers get MESSAGE_TOO_LARGE");
-        found.step("the unit is bytes; this sets the default of about 1 MiB", [line])
+        found.step("the unit is bytes; this command sets the default of about 1 MiB", [line])
     };
     let of_brokers = facts.brokers.iter().filter_map(|(id, broker)| {
         let key = keys::BROKER_BATCH_BYTES;
@@ -94,16 +95,17 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let settings = facts.brokers.values().map(|broker| &broker.settings);
     let gateways = settings.filter(|settings| settings.get(keys::MQTT_LISTENER).is_some());
     let gateways = Vec::from_iter(gateways);
-    let (severity, effect) = if gateways
-        .iter()
-        .any(|settings| settings.is(keys::AUTO_CREATE, "false"))
-    {
-        (Severity::Warning, "the messages of that route wait and fail, or go to a later route")
-    } else if gateways.iter().any(|settings| settings.get(keys::AUTHORIZER).is_some()) {
-        (Severity::Note, "the messages of that route fail unless the device's user may create it")
-    } else {
-        return Vec::new();
-    };
+    let (severity, effect) =
+        if gateways.iter().any(|settings| settings.is(keys::AUTO_CREATE, "false")) {
+            (Severity::Warning, "the messages of that route wait and fail, or go to a later route")
+        } else if gateways.iter().any(|settings| settings.get(keys::AUTHORIZER).is_some()) {
+            (
+                Severity::Note,
+                "the messages of that route fail unless the device's user may create the topic",
+            )
+        } else {
+            return Vec::new();
+        };
     let routes = gateways.iter().filter_map(|settings| settings.get(keys::MQTT_ROUTES));
     let targets =
         routes.flat_map(|routes| routes.split(',')).filter_map(|route| route.rsplit_once(':'));
@@ -116,7 +118,7 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         Check::MqttRoute
             .found(
                 severity,
-                format!("{} names the topic {topic}, which does not exist", keys::MQTT_ROUTES),
+                format!("{} refers to the topic {topic}, which does not exist", keys::MQTT_ROUTES),
             )
             .effect(effect)
             .step("correct the route, or create the topic", [line])

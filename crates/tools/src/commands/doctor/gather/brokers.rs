@@ -52,7 +52,7 @@ pub async fn gather(survey: &Survey, facts: &mut Facts) -> Result<BrokerId, Fail
             .find_map(|(node, visit)| Some(format!(": {}", silence(node, visit.as_ref().err()?))));
         let problem = "no broker answers at the address in its advertised.listeners";
         return Err(Failure::new(format!(
-            "{problem}{}; so clients here can neither write nor read",
+            "{problem}{}; so clients on this machine can neither write nor read",
             why.unwrap_or_default()
         )));
     };
@@ -79,8 +79,8 @@ fn explain_silence(error: ClientError) -> Failure {
         return error.into();
     }
     Failure::new(format!(
-        "{error}; if its log says `refused a client`, clients have taken all its connections: stop the one \
-         that leaks them, or ask another broker or listener"
+        "{error}; if the broker's log says `refused a client`, the broker has run out of \
+         connections: stop the client that leaks them, or use another broker or listener"
     ))
 }
 

@@ -58,8 +58,10 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
         .unwrap_or_default()
         .groups;
     if survey.restraint.max_groups.is_some_and(|most| listed.len() > most) {
-        survey
-            .skip(SUBJECT, format!("broker {id} has too many for this check; run millrace doctor"));
+        survey.skip(
+            SUBJECT,
+            format!("broker {id} has too many groups for this check; run millrace doctor"),
+        );
         return BTreeMap::new();
     }
     let mut groups = map_of(listed.iter().map(|group| {

@@ -39,7 +39,7 @@ pub async fn gather(
     let suspects = Vec::from_iter(recent.into_keys());
     let earlier = holders(survey, &suspects, offsets).await?;
     if earlier.len() > MAX_PRODUCERS {
-        survey.skip(SUBJECT, format!("only {MAX_PRODUCERS} of {} are looked up", earlier.len()));
+        survey.skip(SUBJECT, format!("only {MAX_PRODUCERS} of {} were checked", earlier.len()));
     }
     let mut described = BTreeMap::new();
     for producer in earlier.into_keys().take(MAX_PRODUCERS) {

@@ -8,7 +8,7 @@ use crate::commands::doctor::facts::{Facts, Lag, Mirror, keys};
 
 const IDLE: (&str, &str) = ("Warning group-behind", "start its consumers");
 const AT_SOURCE: (&str, &str) =
-    ("Note group-behind", "mirror old copies old records that group g did not read");
+    ("Note group-behind", "mirror old copies old records that are still unread by group g");
 
 /// Adds the running mirror `old`, which has a topic.
 fn mirror(facts: &mut Facts) -> &mut Mirror {
@@ -103,10 +103,14 @@ fn copied_groups_do_not_count_as_abandoned() {
         }
     };
     check("Warning budget", "abandoned; 3 begin", fill);
-    check("Warning budget", "none whose committed offsets a mirror copies; 2 begin", |facts| {
-        fill(facts);
-        note_group(facts, "job-1", None);
-    });
+    check(
+        "Warning budget",
+        "except groups whose committed offsets a mirror copies; 2 begin",
+        |facts| {
+            fill(facts);
+            note_group(facts, "job-1", None);
+        },
+    );
 }
 
 #[test]
