@@ -31,6 +31,6 @@ fn first_election_is_slow() {
     for id in cluster.ids() {
         cluster.wait_started(id);
         let log = cluster.node(id).output();
-        assert!(!log.contains("without metadata") && !log.contains("gone for good"), "{log}");
+        assert!(!log.contains("without metadata") && !log.contains("permanently lost"), "{log}");
     }
 }

@@ -90,7 +90,7 @@ impl fmt::Display for Outage {
         let recover =
             "stop a controller that has metadata, and run `millrace quorum recover` there";
         if self.needs_recovery() {
-            write!(f, ", so the majority is gone for good: {recover}")
+            write!(f, ", so the majority is permanently lost: {recover}")
         } else if self.knows_one_voter() {
             write!(
                 f,
@@ -105,7 +105,7 @@ impl fmt::Display for Outage {
                 f,
                 "; start {silent} or repair the network. If a majority of the disks is lost "
             )?;
-            write!(f, "for good, {recover}")
+            write!(f, "permanently, {recover}")
         }
     }
 }
