@@ -1,4 +1,4 @@
-"""Callers that come near the limits of docs/develop/http.md, and the budgets of the gateway and the schema registry.
+"""Callers that come near the limits of docs/reference/http.md, and the budgets of the gateway and the schema registry.
 
 A case never repeats a request, so status 429 fails it."""
 import gzip, http.client, json, time
