@@ -34,7 +34,7 @@ def test_records_reach_the_subscribers_of_each_broker_once_and_in_order(mqtt: Mq
         for key in range(10):
             assert [int(message.payload) for message in device.messages if message.topic == f"kept/order/{key}"] == list(range(key, 500, 10))
     until("the strays are logged", lambda: "no route leads from its key" in mqtt.log(1))
-    until("the bad key is logged", lambda: any("no valid MQTT topic" in line and "kept/order/#" in line for line in mqtt.log(1).splitlines()))
+    until("the bad key is logged", lambda: any("not a valid MQTT topic" in line and "kept/order/#" in line for line in mqtt.log(1).splitlines()))
 
 
 def test_a_request_keeps_its_properties_and_a_subscription_can_end(mqtt: MqttCluster) -> None:

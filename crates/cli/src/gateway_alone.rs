@@ -73,7 +73,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
         name.starts_with("millrace.gateway.") && property(Scope::Broker, name).is_none()
     };
     if let Some(name) = given.names().find(is_unknown) {
-        return Err(Failure::new(format!("{name} is no setting of the gateways")));
+        return Err(Failure::new(format!("{name} is not a gateway setting")));
     }
     let settings = Settings::read(&|name| given.peek(name)).map_err(Failure::new)?;
     given.take_all("millrace.gateway.");
@@ -150,7 +150,7 @@ impl Brokers for OtherBrokers {
         match verdict {
             AuditVerdict::LoggedIn => tracing::info!("a caller has logged in:{line}"),
             AuditVerdict::LoginFailed => log_limited!(info, "", "a caller's login failed:{line}"),
-            AuditVerdict::Denied => log_limited!(info, "", "a caller lacks a right:{line}"),
+            AuditVerdict::Denied => log_limited!(info, "", "a caller was denied access:{line}"),
         }
     }
 

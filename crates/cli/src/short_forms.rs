@@ -154,7 +154,7 @@ impl Form {
             return Ok(name.to_owned());
         }
         TopicName::new(name).map_err(|_| {
-            mistake(&format!("'{name}' is no name of a topic; --topic takes a regular expression"))
+            mistake(&format!("'{name}' is not a topic name; --topic takes a regular expression"))
         })?;
         Ok(name.replace('.', "\\."))
     }

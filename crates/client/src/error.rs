@@ -127,7 +127,7 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
         | ErrorCode::TransactionalIdAuthorizationFailed => {
-            "this client lacks a right; `millrace security check` names the rule"
+            "this client lacks a permission; `millrace security check` shows which"
         }
         // The broker's message only repeats the code.
         ErrorCode::CoordinatorNotAvailable => {

@@ -165,7 +165,7 @@ async fn check_ready(
         metrics.replication.as_ref().and_then(|members| members.get(&id).copied())
     };
     let Some(matched) = matched else {
-        return not_yet("is no observer of the quorum; start it, and check its directory id");
+        return not_yet("is not an observer of the quorum; start it, and check its directory id");
     };
     let hello = hello::ask_at(&member.peers, id, place).await.ok_or_else(|| silent(id, place))?;
     if !hello.can_become_voter {

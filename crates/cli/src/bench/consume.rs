@@ -105,7 +105,7 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
 fn window(args: &ConsumeArgs) -> Result<Window, Failure> {
     let span = |seconds: f64| {
         let span = Duration::try_from_secs_f64(seconds);
-        span.map_err(|_| Failure::new(format!("{seconds} is no span of time")))
+        span.map_err(|_| Failure::new(format!("{seconds} is not a valid duration")))
     };
     let now = Instant::now();
     let warm_up = span(args.warm_up)?;

@@ -41,7 +41,7 @@ impl LoadArgs {
     pub fn window(&self) -> Result<Window, Failure> {
         let seconds = |seconds: f64, name: &str| {
             let length = Duration::try_from_secs_f64(seconds);
-            length.map_err(|_| Failure::new(format!("--{name} {seconds} is no span of time")))
+            length.map_err(|_| Failure::new(format!("--{name} {seconds} is not a valid duration")))
         };
         let warm_up = seconds(self.warm_up, "warm-up")?;
         let duration = seconds(self.duration, "duration")?;

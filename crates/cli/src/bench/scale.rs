@@ -158,7 +158,7 @@ async fn run_steps(args: &ScaleArgs) -> Result<(), Failure> {
             }
             ScaleStep::Failover => Box::pin(failover::measure(args, topics, records)).await?,
             ScaleStep::Pause => {
-                args.print("pause", "press Enter to go on".to_owned(), &[]);
+                args.print("pause", "press Enter to continue".to_owned(), &[]);
                 let reading = tokio::task::spawn_blocking(|| std::io::stdin().lines().next());
                 reading.await.ok().flatten().transpose()?;
             }

@@ -147,7 +147,7 @@ pub async fn explain(
         return Ok(());
     }
     if broker.hidden.contains(broker::SUPER_USERS.name) {
-        say("Note", "brokers do not tell super.users, which may allow more; --config reads it");
+        say("Note", "super.users may allow more; add --config to check that setting too");
     }
     for &action in &denied {
         for change in allow(&authorizer, &mut acls, &principal, action).await {

@@ -215,7 +215,7 @@ async fn security_check_names_listener_principal_rule_and_remedy() {
             "Listener LOGIN (SASL_SSL",
             "Principal User:alice",
             "Denied Write on Topic orders: the resource has no ACL",
-            "brokers do not tell super.users",
+            "super.users may allow more",
             "--command-config admin --add --allow-principal User:alice --operation Write --topic orders",
         ],
     );

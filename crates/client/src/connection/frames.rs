@@ -155,6 +155,6 @@ fn describe_foreign_answer(announced: i32) -> String {
         [21 | 22, 3, _, _] => "this listener expects TLS, and the connection is a plain one; set \
              security.protocol to SSL or SASL_SSL"
             .to_owned(),
-        _ => format!("an answer of {announced} bytes, which is no answer of a broker"),
+        _ => format!("an answer of {announced} bytes, which is not a Kafka response"),
     }
 }

@@ -445,7 +445,7 @@ impl Feed {
             let key = record.key.as_deref().map(String::from_utf8_lossy);
             log_limited!(warn, topic, topic, partition = record.partition, offset = record.offset.get(),
                 key = ?short(key.as_deref().unwrap_or_default()),
-                "MQTT subscribers do not get a record, because its key is no valid MQTT topic; \
+                "MQTT subscribers do not get a record, because its key is not a valid MQTT topic; \
                  use text without wildcards and control characters");
             return;
         };

@@ -223,7 +223,7 @@ fn changes_that_cannot_work_are_refused() {
         (
             VoterChange::Add(stranger(4), cluster.place(4)),
             ErrorCode::RequestTimedOut,
-            "no observer",
+            "not an observer",
         ),
         (cluster.adding(5), ErrorCode::InvalidRequest, "lacks the controller role"),
         (cluster.removing(4), ErrorCode::VoterNotFound, "is no voter"),

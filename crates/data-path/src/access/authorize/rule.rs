@@ -53,7 +53,7 @@ impl fmt::Display for Rule {
         match self {
             Rule::NoAuthorizer => f.write_str("no authorizer"),
             Rule::SuperUser => f.write_str("super.users"),
-            Rule::Node { .. } => f.write_str("the fixed rights of a node"),
+            Rule::Node { .. } => f.write_str("the fixed permissions of a node"),
             Rule::NotLoaded => f.write_str("only super.users may act until the ACLs are loaded"),
             Rule::Acls { verdict: Verdict::Allowed(acl) | Verdict::Denied(acl), .. } => acl.fmt(f),
             Rule::Acls { verdict: Verdict::NoMatch, .. } => {

@@ -39,7 +39,7 @@ impl Instance {
         self.forget_revoked();
         if matches!(&self.source, Source::Subscribed(own) if own.has_lost_records) {
             let why = "Nothing was committed: the group has rebalanced, and reads this consumer's \
-                       uncommitted records again. Request records to go on.";
+                       uncommitted records again. Request records to continue.";
             return Err(Error::new(40903, why));
         }
         self.commit(given, notes).await
