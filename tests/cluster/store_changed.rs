@@ -1,4 +1,4 @@
-//! A cluster changes to another store by the steps of `docs/operate/tiers.md`. Later one broker gets its former
+//! A cluster changes to another store by the steps of `docs/reference/tiers.md`. Later one broker gets its former
 //! properties back.
 
 use std::process::Command;

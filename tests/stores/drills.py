@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The recovery drills of docs/operate/tiers.md on SeaweedFS, with encryption and librdkafka.
+"""The recovery drills of docs/reference/tiers.md on SeaweedFS, with encryption and librdkafka.
 
 One after the other: a clone runs beside the original; a manifest is lost; the disks are put back and adopt the store; the cluster
 moves to another store; a new cluster attaches its topic, erases a key, and forgets the store.
