@@ -22,7 +22,7 @@ use millrace_command_support::stop::Stop;
 /// Reads what was there at the start, once; with --duration over and over for so long. Batches are
 /// checked and counted, not taken apart. Megabytes are those on the wire, compressed if they are.
 ///
-/// Ends with 0, and with 1 when nothing could be measured.
+/// Exits with code 1 when nothing could be measured.
 #[derive(Args, Debug)]
 pub struct ConsumeArgs {
     #[command(flatten)]

@@ -35,7 +35,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// Latency counts from the moment at which a record was due. Every acknowledged record must reach
 /// the consumers once.
 ///
-/// Ends with 0, with 1 when nothing could be measured, with 2 when records failed or were lost.
+/// Exits with code 1 when nothing could be measured, and with 2 when records failed or were lost.
 #[derive(Args, Debug)]
 pub struct E2eArgs {
     #[command(flatten)]

@@ -24,7 +24,7 @@ use millrace_tools::measure::Pool;
 /// where the cluster fell behind and it was sent later, so that a stall counts for all it delayed.
 /// Without a rate, latency is mostly the queue in the producer: read it with the throughput.
 ///
-/// Ends with 0, with 1 when nothing could be measured, with 2 when records failed.
+/// Exits with code 1 when nothing could be measured, and with 2 when records failed.
 #[derive(Args, Debug)]
 pub struct ProduceArgs {
     #[command(flatten)]

@@ -31,7 +31,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// until you kill a broker. It then times writes to 100 topics that were in use and 100 others, and
 /// waits until the leader of every topic answers. `pause` waits for a line of standard input.
 ///
-/// Ends with 0, with 1 when a step could not be done, with 2 when records were lost.
+/// Exits with code 1 when a step failed, and with 2 when records were lost.
 #[derive(Args, Debug)]
 pub struct ScaleArgs {
     #[command(flatten)]

@@ -134,7 +134,7 @@ pub async fn explain(
         {
             return Err(Failure::new(format!(
                 "{kind} {name} has no ACL, so {ALLOW_IF_NO_ACL} decides, which brokers do not \
-                 tell; add --config with the broker's server.properties"
+                 report; add --config with the broker's server.properties"
             )));
         }
         say(

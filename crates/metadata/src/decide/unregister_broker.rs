@@ -24,7 +24,7 @@ pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Ref
         if let left @ 1.. = image.load(id).replicas {
             let why = format!(
                 "Broker {id} is cordoned and still has {left} replica(s); move them, which needs \
-                 the right to describe their topics, or delete its {CORDONED_LOG_DIRS}."
+                 permission to describe their topics, or delete its {CORDONED_LOG_DIRS}."
             );
             return Decision::unchanged(refuse(ErrorCode::InvalidRequest, why));
         }
