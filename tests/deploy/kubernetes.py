@@ -308,7 +308,7 @@ def default(release: Release) -> None:
     assert "password of the user admin" in plan("--namespace new --create-namespace", {})
     own = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,OTHER:PLAINTEXT"}
     assert "token in the Secret other-metrics" in (planned := plan("", own)) and "authorizer.class" not in planned
-    assert "OTHER would serve without a login" in plan("", own | {"listeners": "${env:POD_LISTENERS},OTHER://:9095"}, status=1)
+    assert "OTHER would accept clients without a login" in plan("", own | {"listeners": "${env:POD_LISTENERS},OTHER://:9095"}, status=1)
     # A secured release of chart 0.3.0 lacks this entry.
     kubectl("patch configmap kafka --patch", json.dumps({"data": {"auth": None}}))
     assert "password of the user admin" in release.upgrade("--dry-run=server")

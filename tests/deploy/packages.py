@@ -23,6 +23,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Callable, Protocol
 
+import chart_logins
 import processes
 from processes import Failed, output_of as run, until_none
 
@@ -353,17 +354,19 @@ def run_pods(title: str, values: Json, client: str) -> None:
     main_job(pods, f"in the chart's pods ({title})")
 
 
-def default_logins() -> None:
-    """`helm template` does not guess whether a cluster is new, and takes no port from the users of an old one."""
-    def protocols(text: str) -> Json:
-        return {"auth": {}, "config": {"listener.security.protocol.map": text}}
+def gateway_affinity() -> None:
+    """Amazon's controller refuses a load balancer with session affinity."""
+    def affinity(external: Json) -> str:
+        values = {"gateways": {"http": {"enabled": True}}, "external": {"allowAnonymous": True, **external}}
+        [service] = [found for found in parse_yaml(render(values)) if found["metadata"]["name"] == "kafka-gateways"]
+        return service["spec"]["sessionAffinity"]
 
-    unclear: list[Json] = [{"auth": {}}, {"auth": None}, {"auth": {}, "tls": {"secretName": "tls"}}, protocols("UNUSED:SASL_SSL")]
-    for values in unclear:
-        assert "set auth.enabled=false if" in render(values, status=1)
-    assert "new passwords each time" in render({"auth": {"enabled": True}}, status=1)
-    for values in (protocols("CLIENT:SASL_PLAINTEXT"), {"auth": {}, "tls": {"secretName": "tls", "clientAuth": "required"}}):
-        assert not re.search(r"authorizer\.class|http\.token", render(values))
+    assert affinity({"gatewaysType": "LoadBalancer"}) == "None"
+    assert affinity({"gatewaysType": "LoadBalancer", "gatewaysSessionAffinity": None}) == "None"
+    assert affinity({"gatewaysType": "LoadBalancer", "gatewaysSessionAffinity": "ClientIP"}) == "ClientIP"
+    assert affinity({"gatewaysType": "NodePort"}) == "ClientIP"
+    assert affinity({"gatewaysType": "NodePort", "gatewaysSessionAffinity": "None"}) == "None"
+    assert "gatewaysSessionAffinity" in render({"external": {"gatewaysSessionAffinity": "Cookie"}}, status=1)
 
 
 def mirror_pod() -> None:
@@ -386,13 +389,13 @@ def mirror_pod() -> None:
 
 def chart() -> None:
     """What the chart makes of values that `tests/run kubernetes` does not install."""
-    default_logins()
+    gateway_affinity()
     mirror_pod()
     logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
     assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
-    assert "OTHER would serve without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
+    assert "OTHER would accept clients without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
     assert "without a login" in render({"external": {"enabled": True}}, status=1)
-    assert "only by TLS" in render(AUTH | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
+    assert "only over TLS" in render(AUTH | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
     assert "need auth.enabled" in render({"auth": {"enabled": False, "acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
     assert "console.listener=http://127.0.0.1:8092" in render(AUTH | {"console": {"enabled": True}})
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
@@ -414,20 +417,18 @@ def chart() -> None:
     node, sidecar = pod["containers"]
     assert pod["priorityClassName"] == "high" and sidecar["name"] == "beside" and not node["securityContext"]["readOnlyRootFilesystem"]
     assert "log.retention.ms=604800000\n" in render({"config": {"log.retention.ms": 604800000}})
-    assert "controllers is above replicas" in render({"replicas": 1}, status=1)
+    assert "controllers is greater than replicas" in render({"replicas": 1}, status=1)
     for folders in ("/tmp/kraft-combined-logs", "/data/a,/database", "/data/../tmp"):
         assert "is on no volume" in render({"config": {"log.dirs": folders}}, status=1)
     assert "is on no volume" in render({"config": {"metadata.log.dir": "/tmp/metadata"}}, status=1)
     render({"config": {"log.dirs": "/data/logs, /second/logs"}, "extraVolumeMounts": [{"name": "second", "mountPath": "/second"}]})
     render({"config": {"log.dirs": "logs,${env:MORE},", "metadata.log.dir": "", "log.dir": "/tmp/unused"}})
-    render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN", "listener.name.client.sasl.enabled.mechanisms": "SCRAM-SHA-512"}})
-    assert "log in by SCRAM-SHA-512" in render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, status=1)
-    assert "all rights" in render(AUTH | {"config": {"authorizer.class.name": ""}}, status=1)
     assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})
-    assert "no valid name of a Service" in render({"fullnameOverride": "1kafka.a"}, status=1)
+    assert "not a valid Service name" in render({"fullnameOverride": "1kafka.a"}, status=1)
     assert "need tls.secretName" in render({"tls": {"clientAuth": "required"}}, status=1)
     assert "secret" in render({"tls": {"secret": "kafka-tls"}}, status=1)
     print("ok: the chart renders and refuses values")
+    chart_logins.check()
 
 
 def helm() -> None:

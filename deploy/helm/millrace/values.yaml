@@ -1,160 +1,172 @@
+# The manual explains the rules for these values in docs/reference/chart.md.
+
 image:
-  # Required: where you have pushed the image of the Dockerfile.
+  # Required. The repository to which you pushed the Millrace image.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
-  # As sha256:..., to pin the image.
+  # Pins the image, for example sha256:4f1c...
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The name of the objects, and so of the hosts. The default is the release's name. It cannot change after the installation.
+# The prefix of all object names and host names. The default is the release name. You cannot change it after installation.
 fullnameOverride: ""
 
-# Brokers. An upgrade that lowers this number fails until the last pods are drained.
+# The number of brokers. Before you lower this number, drain the last brokers, or the upgrade fails.
 replicas: 3
-# The first pods are controllers too. This number cannot change after the installation.
+# How many of the first pods are also controllers. You cannot change this number after installation.
 controllers: 3
-# The default is derived from the namespace and the release's name.
+# The default is derived from the namespace and the release name.
 clusterId: ""
 clusterDomain: cluster.local
 
-# Lines of server.properties, for instance `log.retention.hours: 72`. They replace those of the chart.
-# `${env:NAME}` reads a variable of extraEnv, and `${dir:FOLDER:FILE}` a file of extraVolumes.
+# Settings for server.properties, for example `log.retention.hours: 72`. They override the chart's own settings.
+# In a value, `${env:NAME}` reads a variable from extraEnv, and `${dir:FOLDER:FILE}` reads a file from extraVolumes.
 config: {}
 
-# Topics that each installation and upgrade creates or changes. A topic that leaves this list stays as it is.
+# Topics to create or update at each installation and upgrade. Removing a topic from this list does not delete the topic.
 #   - {name: orders, partitions: 6, replicationFactor: 3, config: {retention.ms: 86400000}}
 topics: []
 
+# The volume of each pod. Kubernetes refuses an upgrade that changes these values.
 storage:
-  # Kubernetes refuses another size in an upgrade. Enlarge the claim of each pod instead.
+  # To get more space later, enlarge the PersistentVolumeClaim of each pod.
   size: 20Gi
-  # The default is the cluster's default class.
+  # If empty, Kubernetes uses its default storage class.
   className: ""
-  # Of the claims. Like size and class, they are fixed at the installation.
+  # Annotations for the PersistentVolumeClaims.
   annotations: {}
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt. It turns TLS on for clients and between nodes.
+  # A Secret with the keys tls.crt, tls.key and ca.crt. Setting it enables TLS for clients and between nodes.
   secretName: ""
-  # An entry of that Secret with both key and chain, such as cert-manager's tls-combined.pem.
-  # With it, nodes take a renewed certificate without a restart.
+  # A key of that Secret that holds both the private key and the certificate chain, such as cert-manager's tls-combined.pem.
+  # If you set it, the nodes load a renewed certificate without a restart.
   combinedFile: ""
   # Whether clients need a certificate: none, requested or required.
   clientAuth: none
 
 auth:
-  # Every port demands a login, clients by SCRAM-SHA-512, and only what an ACL allows is allowed. The user admin may do all.
-  # `auto` is true for a new cluster that has no logins from `config` or tls.clientAuth, and leaves an installed release as it is.
-  # `helm template` cannot tell these apart, and needs true or false.
+  # true: every port requires a login. Clients log in with SCRAM-SHA-512 and need ACLs. The user admin has all permissions.
+  # false: the chart sets up no logins.
+  # auto: true for a new cluster, unless `config` or tls.clientAuth sets up logins. An upgrade keeps what the release has.
+  # With `helm template` and tools such as Argo CD, auto means false. Set true or false when you use them.
   enabled: auto
-  # The names of further users. A user that leaves this list is deleted.
+  # Users to create in addition to admin. Removing a user from this list deletes the user.
   users: []
-  # A Secret with the password of each user, also of admin, under the user's name. A changed password holds after the
-  # next upgrade. By default the chart makes the Secret NAME-users with random passwords, and keeps them.
+  # A Secret with one key for each user, including admin. The value is the password. A new password takes effect at the next upgrade.
+  # If empty, the chart creates the Secret NAME-users with random passwords, and keeps them across upgrades.
   secretName: ""
-  # Further principals that may do all, as User:alice.
+  # More principals that have all permissions, for example User:alice.
   superUsers: []
-  # A rule has one of topic, group, transactionalId and `cluster: true`. It may have `prefixed: true` and `deny: true`.
-  # A rule that leaves this list is removed.
+  # Each ACL has one resource: topic, group, transactionalId or `cluster: true`. `prefixed: true` and `deny: true` are optional.
+  # Removing an ACL from this list deletes the ACL.
   #   - {user: shop, topic: orders, operations: [Read, Write]}
   acls: []
 
-# Access from outside Kubernetes, with the TLS and the logins of the other clients.
+# Access from outside Kubernetes. These clients use the same TLS and logins as clients inside.
 external:
-  # Gives each broker a Service for Kafka's clients.
+  # Creates one Service for each broker, for Kafka clients.
   enabled: false
   # NodePort or LoadBalancer.
   type: NodePort
-  # The host that brokers tell clients, in which {index} is the pod's number. The default is the address of the pod's machine.
+  # The host name that brokers advertise. {index} is replaced by the pod's number. The default is the IP address of the pod's machine.
   host: ""
-  # With NodePort, pod 0 has this port, pod 1 the next, and so on. A load balancer has port 9094.
+  # With NodePort, pod 0 uses this port, pod 1 uses the next port, and so on. With LoadBalancer, the port is 9094.
   firstNodePort: 31090
-  # Of these Services. {index} is replaced here too.
+  # Annotations for the brokers' Services. {index} is replaced here too.
   annotations: {}
-  # NodePort or LoadBalancer gives the gateways one Service for the outside.
+  # Set NodePort or LoadBalancer to create the Service NAME-gateways, which exposes HTTP, MQTT and the schema registry.
   gatewaysType: ""
+  # The sessionAffinity of that Service: ClientIP or None. The default is ClientIP for NodePort, and None for LoadBalancer,
+  # because Amazon EKS refuses a load balancer with ClientIP. REST consumers need affinity: they must always reach the same pod.
+  gatewaysSessionAffinity: ""
   gatewaysAnnotations: {}
-  # Allows all this without logins, and an open listener of `config` beside one with logins. `auto` then gives a new cluster none.
+  # Allows external access without a login. Also allows `config` to have both listeners with logins and listeners without.
+  # If true, auth.enabled=auto means false for a new cluster.
   allowAnonymous: false
 
-# The web console, at port 8092 of the Service NAME-console. With logins and without TLS, only `kubectl port-forward` to a pod reaches it.
+# The web console, on port 8092 of the Service NAME-console.
+# If the cluster has logins but no TLS, there is no Service: use `kubectl port-forward` to a pod.
 console:
   enabled: false
   allowChanges: false
-  # Host names besides those of the Service, such as that of an ingress.
+  # More host names that browsers may use, such as the host of an ingress. The names of the Service are always allowed.
   allowedHosts: []
 
-# Gateways in each pod, behind the service of the clients. They offer the logins of the listener CLIENT.
-# With tls.secretName they serve TLS with the same certificate.
+# The gateways run in every pod, and are reached through the same Service as the brokers.
+# They accept the logins of the listener CLIENT. If tls.secretName is set, they use TLS with the same certificate.
 gateways:
-  # Port 8082.
+  # The HTTP gateway, on port 8082.
   http:
     enabled: false
-    # The web sites whose pages may call the gateway, as https://app.example.
+    # The web sites whose pages may call the gateway (CORS), for example https://app.example.
     allowedOrigins: []
-    # Without logins: host names besides those of the service, such as that of an ingress.
+    # For a cluster without logins: more host names that callers may use, such as the host of an ingress.
     allowedHosts: []
-  # The schema registry, at port 8081. The allowed origins and hosts of `http` hold for it too.
+  # The schema registry, on port 8081. It also uses allowedOrigins and allowedHosts of `http`.
   schemas:
     enabled: false
-  # Port 1883, or 8883 with TLS.
+  # The MQTT gateway, on port 1883, or 8883 with TLS.
   mqtt:
     enabled: false
-    # Each is FILTER:TOPIC. The first match wins.
-    # For retained messages, name their topics in `config`, as millrace.gateway.mqtt.retained.topics.
+    # Each route is MQTT_FILTER:KAFKA_TOPIC. A message takes the first route that matches.
+    # To deliver retained messages, list their Kafka topics in millrace.gateway.mqtt.retained.topics in `config`.
     routes: ["#:mqtt"]
 
-# The store of tiered topics.
+# The object store for tiered storage.
 tiers:
-  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It cannot be removed once a topic is tiered.
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. You cannot remove the URL after a topic is tiered.
   url: ""
-  # Options that are no secret, for instance `region: eu-west-1` or `endpoint: http://store:8333`.
+  # Options that are not secret, for example `region: eu-west-1` or `endpoint: http://store:8333`.
   options: {}
-  # A Secret whose entries are further options, and the names of those entries. Google's store takes
-  # service_account_key, and Azure's account_key. Changed entries need `kubectl rollout restart`.
+  # A Secret with the secret options. After you change the Secret, run `kubectl rollout restart`.
   secretName: ""
+  # The keys to read from that Secret. Use service_account_key for Google Cloud Storage, and account_key for Azure.
   secretEntries: [access_key_id, secret_access_key]
-  # With `machine`, the pods use the identity that the cloud gives to serviceAccountName, and need no Secret.
+  # keys or machine. With `machine`, the pods use the cloud identity of serviceAccountName, and need no Secret.
   credentials: keys
 
 encryption:
-  # A Secret whose entry `keys` has lines ID=BASE64 of master keys. It turns encryption at rest on.
-  # Nodes read a change without a restart. Keep a copy elsewhere: without the keys, all records are lost.
+  # A Secret whose key `keys` holds the master keys, one ID=BASE64 on each line. Setting it enables encryption at rest.
+  # The nodes load changes without a restart. Keep a copy outside Kubernetes: without the keys, all records are lost.
   secretName: ""
 
-# Processes of `millrace mirror run`, which copy topics of other clusters into this one. By the name of the mirror:
+# Mirrors copy topics from other clusters into this cluster. Each entry is a Deployment that runs `millrace mirror run`.
 #   old:
 #     config: {source.bootstrap.servers: "kafka-1:9092", topics: "orders|billing-.*"}
-#     # A Secret that is mounted at /etc/millrace/source. `${dir:/etc/millrace/source:ENTRY}` in `config` reads an entry.
+#     # A Secret to mount at /etc/millrace/source. In `config`, `${dir:/etc/millrace/source:KEY}` reads one of its keys.
 #     secretName: ""
 #     replicas: 1
 #     resources: {}
 mirrors: {}
 
-# Objects for the Prometheus Operator.
 monitoring:
+  # Creates a PodMonitor for the Prometheus Operator.
   podMonitor: false
-  # Millrace's alerts as a PrometheusRule. They cover all clusters of one Prometheus, so turn them on in one release.
+  # Creates a PrometheusRule with Millrace's alerts. The alerts cover all clusters that a Prometheus scrapes, so enable them in only one release.
   alerts: false
-  # The labels by which your Prometheus selects both.
+  # The labels that your Prometheus uses to select the PodMonitor and the PrometheusRule.
   labels: {}
-  # A Secret whose entry `token` guards the metrics of nodes and mirrors. With logins, the chart by default makes NAME-metrics.
+  # A Secret whose key `token` is the bearer token for the metrics of nodes and mirrors.
+  # If empty and the cluster has logins, the chart creates the Secret NAME-metrics.
   tokenSecretName: ""
 
-# Lets only this release's pods reach the ports of the nodes. The ports of `external` stay open to all.
+# A NetworkPolicy that lets only the pods of this release reach the replication and controller ports.
+# The ports of `external` stay open to all addresses.
 networkPolicy:
   enabled: false
-  # Who may reach the clients' port, the gateways and the console, as in `from` of a NetworkPolicy. The default is this namespace.
+  # Who may reach the client port, the gateways and the console, in the format of a NetworkPolicy's `from`. The default is this namespace.
   clients: []
-  # The same for the metrics.
+  # Who may reach the metrics. The default is this namespace.
   monitoring: []
 
-# One job refuses to remove brokers with replicas. Another applies topics, users, ACLs and the settings of the whole cluster.
+# Two jobs run as Helm hooks. The job NAME-scale-down stops an upgrade that would remove a broker that still has replicas.
+# The job NAME-apply applies topics, users, ACLs and cluster-wide settings.
 jobs:
   enabled: true
-  # How long the second one tries. Helm's --timeout must be longer.
+  # How long NAME-apply keeps trying. Helm's --timeout must be longer.
   timeoutSeconds: 240
   resources:
     requests: {cpu: 50m, memory: 64Mi}
@@ -162,24 +174,29 @@ jobs:
   podAnnotations: {}
   podLabels: {}
 
-# The numbers of pods that run without their node from their next start on, for commands on a stopped node's files.
+# Pod numbers, for example [0, 1]. After their next restart, these pods run without starting Millrace.
+# Use this to run commands on the files of a stopped node.
 maintenance: []
 
-# A Secret whose entry `secret` lets nodes log in at each other. By default the chart makes one and keeps it.
-# Name your own if you deploy the output of `helm template`, which would make a new one each time.
+# A Secret whose key `secret` is the node secret, which the nodes use to authenticate each other.
+# If empty, the chart creates the Secret NAME-nodes and keeps it across upgrades.
+# Set this value if you deploy the output of `helm template`, because each rendering would create a new secret.
 nodeSecretName: ""
 
-# A pod is ready when its replicas have caught up. An update then waits this long, if Kubernetes obeys
-# that for parallel pods; older releases do not.
+# How long a rolling update waits after a pod is ready. A pod is ready when its replicas have caught up.
+# Older Kubernetes versions ignore this value for StatefulSets with parallel pod management.
 minReadySeconds: 10
-# How long a pod may take to recover its logs.
+# How long a starting pod may take to recover its logs.
 startupSeconds: 1800
-# A broker that is told to stop serves on while a partition needs it, until 30 seconds before the end of this time.
+# A terminating broker keeps serving while a partition needs the broker to meet min.insync.replicas.
+# The broker stops in any case 30 seconds before this period ends.
 terminationGracePeriodSeconds: 300
+# How many pods the PodDisruptionBudget allows to be unavailable.
 maxUnavailable: 1
 
-# A node divides `limits.memory` among its budgets, and without a limit the memory of its whole machine. So in production set
-# the limit and the request to one value, such as 4Gi. Kubernetes evicts a pod above its request first, whatever the disruption budget.
+# In production, set the memory request and the memory limit to the same value, such as 4Gi.
+# A node sizes its memory budgets from limits.memory. Without a limit, the node uses the memory of the whole machine for this.
+# When memory is short, Kubernetes first evicts pods that exceed their request, and ignores the PodDisruptionBudget.
 resources:
   requests:
     cpu: 250m
@@ -192,10 +209,10 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
-# Added to a read-only root, no capabilities and no escalation.
+# Merged into the defaults: a read-only root file system, no capabilities and no privilege escalation.
 containerSecurityContext: {}
 
-# By default the pods prefer different machines.
+# If empty, the pods prefer to run on different machines.
 affinity: {}
 nodeSelector: {}
 tolerations: []
@@ -203,7 +220,7 @@ topologySpreadConstraints: []
 podAnnotations: {}
 podLabels: {}
 serviceAccountName: ""
-# Of the Service from which clients bootstrap.
+# Annotations for the bootstrap Service.
 serviceAnnotations: {}
 priorityClassName: ""
 runtimeClassName: ""

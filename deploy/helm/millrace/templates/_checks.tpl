@@ -7,7 +7,7 @@
 {{- $security := include "millrace.security" . | fromYaml }}
 {{- $gateways := include "millrace.gatewayPorts" . | fromYaml }}
 {{- if gt (int .Values.controllers) (int .Values.replicas) }}
-  {{- fail "controllers is above replicas; for a single node set both to 1" }}
+  {{- fail "controllers is greater than replicas; lower controllers, for example to 1 for a single node" }}
 {{- end }}
 {{- $volumes := list "/data" }}
 {{- range .Values.extraVolumeMounts }}{{ $volumes = append $volumes (clean .mountPath) }}{{ end }}
@@ -18,7 +18,7 @@
     {{- $isOnVolume := false }}
     {{- range $volumes }}{{ if hasPrefix (print . "/") (print $path "/") }}{{ $isOnVolume = true }}{{ end }}{{ end }}
     {{- if not $isOnVolume }}
-      {{- fail (printf "%s in config names %q, which is on no volume and would be lost with its pod; remove the line, or name a folder below /data" $setting $folder) }}
+      {{- fail (printf "%s in config has the directory %q, which is on no volume, so its data would be lost with the pod; remove the setting, or use a directory under /data" $setting $folder) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -26,7 +26,7 @@
   {{- fail "tls.clientAuth and tls.combinedFile need tls.secretName" }}
 {{- end }}
 {{- if and (or $gateways (.Values.console).enabled) (eq $tls.clientAuth "required") }}
-  {{- fail "gateways and the console have no client certificate for the brokers; turn them off, or use auth.enabled in place of tls.clientAuth=required" }}
+  {{- fail "the gateways and the console have no client certificate to connect to the brokers; disable them, or use auth.enabled=true instead of tls.clientAuth=required" }}
 {{- end }}
 {{- $tiers := .Values.tiers }}
 {{- if and (not $tiers.url) (or $tiers.secretName $tiers.options (ne $tiers.credentials "keys")) }}
@@ -34,54 +34,45 @@
 {{- end }}
 {{- if $hasAuth }}
   {{- if and $gateways (not $tls.secretName) }}
-    {{- fail "a gateway takes passwords only by TLS; set tls.secretName, or auth.enabled=false for a cluster without logins" }}
+    {{- fail "the gateways accept passwords only over TLS; set tls.secretName, or auth.enabled=false for a cluster without logins" }}
   {{- end }}
   {{- range $listener, $protocol := $security.protocols }}
     {{- if not (hasPrefix "SASL_" $protocol) }}
-      {{- fail (printf "the listener %s would serve without a login; give it a protocol with SASL in config, or set auth.enabled=false" $listener) }}
+      {{- fail (printf "the listener %s would accept clients without a login; give the listener a SASL protocol in config, or set auth.enabled=false" $listener) }}
     {{- end }}
   {{- end }}
   {{- if hasKey $config "super.users" }}{{ fail "move super.users from config to auth.superUsers, or set auth.enabled=false" }}{{ end }}
-  {{- $mechanisms := dig "sasl.enabled.mechanisms" "SCRAM-SHA-512" $config }}
-  {{- if not (dig "listener.name.client.sasl.enabled.mechanisms" $mechanisms $config | toString | contains "SCRAM-SHA-512") }}
-    {{- fail "the chart's users log in by SCRAM-SHA-512; add it to the sasl.enabled.mechanisms of the listener CLIENT in config, or set auth.enabled=false" }}
-  {{- end }}
-  {{- if and (hasKey $config "authorizer.class.name") (not (get $config "authorizer.class.name" | toString | trim)) }}
-    {{- fail "an empty authorizer.class.name would give each user all rights; remove it from config, or set auth.enabled=false" }}
-  {{- end }}
-  {{- $makesSecrets := not (and $auth.secretName .Values.nodeSecretName (.Values.monitoring).tokenSecretName) }}
-  {{- if and $makesSecrets .Release.IsInstall (include "millrace.installed" . | fromJson).isBlind }}
-    {{- fail "helm template would make new passwords each time, and so lock clients out; name Secrets of your own in auth.secretName, nodeSecretName and monitoring.tokenSecretName, or preview with --dry-run=server" }}
-  {{- end }}
 {{- else if or $auth.superUsers (and $auth.acls (not $security.hasAuthorizer)) }}
   {{- fail "auth.acls and auth.superUsers need auth.enabled=true" }}
 {{- end }}
 {{- if and (eq (toString (.Values.jobs).enabled) "false") (or $hasAuth $auth.users $auth.acls .Values.topics) }}
-  {{- fail "auth and topics need jobs.enabled; without jobs, set auth.enabled=false and list no users, ACLs or topics" }}
+  {{- fail "a job creates the users, ACLs and topics; set jobs.enabled=true, or set auth.enabled=false and remove auth.users, auth.acls and topics" }}
 {{- end }}
 {{- $topics := list }}
 {{- range .Values.topics }}
-  {{- if has .name $topics }}{{ fail (printf "topics names %s twice; remove one" .name) }}{{ end }}
+  {{- if has .name $topics }}{{ fail (printf "the topic %s is listed twice in topics; remove one entry" .name) }}{{ end }}
   {{- if gt (int .replicationFactor) (int $.Values.replicas) }}
-    {{- fail (printf "the replicationFactor of the topic %s is above replicas; lower it, or add brokers" .name) }}
+    {{- fail (printf "the replicationFactor of the topic %s is greater than replicas; lower the factor, or add brokers" .name) }}
   {{- end }}
   {{- $topics = append $topics .name }}
 {{- end }}
 {{- $external := .Values.external | default dict }}
 {{- range $listener, $isOutside := dict "EXTERNAL" $external.enabled "CLIENT" $external.gatewaysType }}
-  {{- if and $isOutside (has $listener $security.open) (not $external.allowAnonymous) }}
-    {{- fail "external would open the cluster to the outside without a login; set auth.enabled=true, or external.allowAnonymous" }}
+  {{- /* A line of `config` may waive tls.clientAuth=required for this listener. That is deliberate, and only gets a warning. */}}
+  {{- $hasCertificates := and (eq $tls.clientAuth "required") (eq (get $security.protocols $listener) "SSL") }}
+  {{- if and $isOutside (has $listener $security.open) (not $hasCertificates) (not $external.allowAnonymous) }}
+    {{- fail "clients outside Kubernetes could connect without a login; set auth.enabled=true, or allow this with external.allowAnonymous=true" }}
   {{- end }}
 {{- end }}
 {{- if and (include "millrace.ownLogins" .) (not (include "millrace.keepsOpenPorts" .)) (not $external.allowAnonymous) }}
   {{- range $security.open }}
-    {{- fail (printf "the listener %s would serve without a login beside one that demands it; give it a protocol with SASL in config, or set external.allowAnonymous" .) }}
+    {{- fail (printf "the listener %s would accept clients without a login, although another listener requires a login; give the listener a SASL protocol in config, or set external.allowAnonymous=true" .) }}
   {{- end }}
 {{- end }}
-{{- if and $external.gatewaysType (not $gateways) }}{{ fail "external.gatewaysType needs a gateway; turn one on in gateways" }}{{ end }}
+{{- if and $external.gatewaysType (not $gateways) }}{{ fail "external.gatewaysType needs a gateway; enable gateways.http, gateways.mqtt or gateways.schemas" }}{{ end }}
 {{- if $external.enabled }}
   {{- if and (eq (toString $external.type) "LoadBalancer") (not (contains "{index}" (toString $external.host))) }}
-    {{- fail "each broker has a load balancer of its own; set external.host to a name with {index}, such as kafka-{index}.example.com" }}
+    {{- fail "each broker has its own load balancer and needs its own host name; set external.host to a name with {index}, such as kafka-{index}.example.com" }}
   {{- end }}
   {{- if pick $config "listeners" "advertised.listeners" }}
     {{- fail "external.enabled sets listeners and advertised.listeners; remove them from config" }}
@@ -116,7 +107,7 @@
     {{- if and (eq .mountPath "/etc/millrace/tls") (not (toJson $.Values.extraVolumeMounts | contains "\"/etc/millrace/tls\"")) }}{{ $hadTls = true }}{{ end }}
   {{- end }}
   {{- if or (eq $hadTls (empty $.Values.tls.secretName)) (and $oldSecret (ne $oldSecret $newSecret)) }}
-    {{- fail (printf "all nodes must change TLS or their secret together; stop them, which keeps the volumes, and upgrade again: %s --cascade=foreground" $stop) }}
+    {{- fail (printf "all nodes must change TLS or the node secret at the same time; stop the nodes with this command, which keeps the volumes, and then upgrade again: %s --cascade=foreground" $stop) }}
   {{- end }}
 {{- end }}
 {{- end }}

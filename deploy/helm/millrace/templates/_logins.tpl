@@ -56,8 +56,8 @@ The answer is kept in the root, since each look-up is a request.
 {{- end }}
 
 {{/*
-Empty unless auth is on. `auto` turns it on for a new cluster, and leaves a release as it is. Where these two cannot be told
-apart it fails, since a guess would either open a new cluster or lock the clients of an old one out.
+Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an installed release as it is.
+`helm template` cannot tell these two apart. There, `auto` means off, which was the default of chart 0.3.0.
 */}}
 {{- define "millrace.auth" -}}
 {{- if not (hasKey . "hasAuth") }}
@@ -74,13 +74,10 @@ apart it fails, since a guess would either open a new cluster or lock the client
       {{- range until (int .Values.replicas) }}
         {{- $claim := printf "data-%s-%d" (include "millrace.name" $) . }}
         {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
-          {{- fail (printf "the claim %s is left from an earlier release; set auth.enabled to true or false, as that release had it" $claim) }}
+          {{- fail (printf "the PersistentVolumeClaim %s is left from an earlier release; set auth.enabled to true if that release required logins, or else to false" $claim) }}
         {{- end }}
       {{- end }}
-      {{- $isOn = not (or (include "millrace.ownLogins" .) (.Values.external).allowAnonymous) }}
-      {{- if and $isOn $installed.isBlind }}
-        {{- fail "helm template and --dry-run cannot see whether this cluster is new; set auth.enabled=false if its clients have no login, or else auth.enabled=true" }}
-      {{- end }}
+      {{- $isOn = not (or $installed.isBlind (include "millrace.ownLogins" .) (.Values.external).allowAnonymous) }}
     {{- end }}
   {{- end }}
   {{- $_ := set . "hasAuth" $isOn }}

@@ -2,7 +2,7 @@
 {{- define "millrace.name" -}}
 {{- $name := .Values.fullnameOverride | default .Release.Name | trunc 52 | trimSuffix "-" }}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) }}
-  {{- fail (printf "%s is no valid name of a Service; set fullnameOverride to small letters, digits and dashes, with a letter first" $name) }}
+  {{- fail (printf "%s is not a valid Service name; set fullnameOverride to a name of lowercase letters, digits and dashes that starts with a letter" $name) }}
 {{- end }}
 {{- $name }}
 {{- end }}
@@ -67,6 +67,17 @@ mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 {{- $users := (.Values.auth).users | default list }}
 {{- if include "millrace.auth" . }}{{ $users = prepend $users "admin" }}{{ end }}
 {{- uniq $users | toJson }}
+{{- end }}
+
+{{/* The Secrets that the chart creates because the values name none, as JSON: the keys of each Secret by its name. */}}
+{{- define "millrace.generatedSecrets" -}}
+{{- $secrets := dict }}
+{{- $users := include "millrace.users" . | fromJsonArray }}
+{{- $token := include "millrace.tokenSecret" . }}
+{{- if not .Values.nodeSecretName }}{{ $_ := set $secrets (include "millrace.nodeSecret" .) (list "secret") }}{{ end }}
+{{- if and $users (not (.Values.auth).secretName) }}{{ $_ := set $secrets (include "millrace.usersSecret" .) $users }}{{ end }}
+{{- if and $token (not (.Values.monitoring).tokenSecretName) }}{{ $_ := set $secrets $token (list "token") }}{{ end }}
+{{- toJson $secrets }}
 {{- end }}
 
 {{- define "millrace.clusterId" -}}

@@ -15,7 +15,7 @@ tolerations: {{ toJson .Values.tolerations }}
 
 {{- define "millrace.container" -}}
 {{- with .Values.image -}}
-image: "{{ required "set image.repository to where you have pushed the image" .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ with .digest }}@{{ . }}{{ end }}"
+image: "{{ required "set image.repository to the repository that has your Millrace image, for example registry.example.com/millrace" .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ with .digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 terminationMessagePolicy: FallbackToLogsOnError

@@ -1,5 +1,6 @@
 {{- include "millrace.checkValues" . }}
 {{- include "millrace.checkChanges" . }}
+{{- include "millrace.warnings" . | replace "\n" "\n# " }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

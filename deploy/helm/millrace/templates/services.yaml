@@ -16,7 +16,7 @@ spec:
     - {name: {{ $name }}, port: {{ $port }}}
     {{- end }}
   {{- if hasKey $gateways "http-gateway" }}
-  # A REST consumer lives in the gateway that created it.
+  # A REST consumer exists only in the gateway that created it.
   sessionAffinity: ClientIP
   {{- end }}
 ---
@@ -44,7 +44,7 @@ metadata:
   {{- include "millrace.metadata" $ | nindent 2 }}
 spec:
   selector: {{- include "millrace.selector" $ | nindent 4 }}
-  # A session lives in the broker that began it.
+  # A console session exists only in the broker that created it.
   sessionAffinity: ClientIP
   ports:
     - {name: console, port: 8092}
@@ -60,7 +60,8 @@ metadata:
 spec:
   type: {{ .Values.external.gatewaysType }}
   selector: {{- include "millrace.selector" . | nindent 4 }}
-  sessionAffinity: ClientIP
+  {{- /* Amazon's controller refuses a load balancer with session affinity. */}}
+  sessionAffinity: {{ .Values.external.gatewaysSessionAffinity | default (eq .Values.external.gatewaysType "LoadBalancer" | ternary "None" "ClientIP") }}
   ports:
     {{- range $name, $port := $gateways }}
     - {name: {{ $name }}, port: {{ $port }}}

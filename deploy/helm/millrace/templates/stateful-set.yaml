@@ -10,7 +10,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
-  # No pod is ready until a majority of the controllers runs. Updates still take one pod at a time.
+  # The pods must start together: a new cluster waits for all controllers. Updates still restart one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
