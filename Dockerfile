@@ -1,5 +1,6 @@
 # The image of Millrace. `docker compose up --build` builds it from source; `--build-arg BIN=prebuilt`
-# takes dist/millrace instead, and needs an empty folder dist/data.
+# takes dist/millrace instead. That needs an empty folder dist/data, and the licence notices:
+# `deploy/collect-licenses dist/millrace dist/licenses`.
 # `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
 # the binary is then static, and has no GSSAPI, and the image lacks the paths of Kafka's images.
 # `--build-arg MILLRACE_COMMIT=$(git rev-parse HEAD)` gives `millrace --version` its commit.
@@ -18,7 +19,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
     && target=$(rustc --print host-tuple) \
     && cargo build --profile dist --locked --package millrace-cli --target "$target" \
-    && mkdir -p /out/data && strip -o /out/millrace "target/$target/dist/millrace"
+    && mkdir -p /out/data && strip -o /out/millrace "target/$target/dist/millrace" \
+    && deploy/collect-licenses /out/millrace /out/licenses
 
 FROM scratch AS prebuilt
 COPY dist/ /out/
@@ -38,6 +40,7 @@ COPY --from=packages /out/ /
 FROM ${RUNTIME} AS runtime
 COPY --from=bin --chown=10001:10001 /out/data /data
 COPY --from=bin --chmod=755 /out/millrace /usr/local/bin/millrace
+COPY --from=bin /out/licenses /usr/share/doc/millrace/licenses
 ENV MILLRACE_DEFAULT_LOG_DIRS=/data MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER=0.0.0.0:9644
 ENV KAFKA_HOME=/opt/kafka
 USER 10001:10001

@@ -62,6 +62,7 @@ def build(image: str, binary: str) -> None:
         shutil.copytree(TOP / "deploy", f"{context}/deploy", symlinks=True)
         os.makedirs(f"{context}/dist/data")
         subprocess.run(["strip", "-o", f"{context}/dist/millrace", binary], check=True)
+        subprocess.run([TOP / "deploy/collect-licenses", binary, f"{context}/dist/licenses"], check=True)
         docker("build", "--build-arg", "BIN=prebuilt", "--tag", image, "--file", TOP / "Dockerfile", context)
 
 

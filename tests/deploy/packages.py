@@ -2,9 +2,10 @@
 written before and after its leader is killed, and all of them read.
 
     tests/run packages quick            the Debian package, unpacked, and its manual's links; no crate's build needs a file of another
+    tests/run packages notices          the licence notices for a static and a dynamic binary; `quick` includes this
     tests/run packages archive          the archive of deploy/release; with MILLRACE_RELEASE, the one in that folder
     tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
-    tests/run packages chart            what the chart makes of its values; needs helm
+    tests/run packages chart            what the chart makes of its values, and of those of older charts; needs helm and the history
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
     tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
 
@@ -194,6 +195,38 @@ def check_links(manual: Path) -> None:
     print(f"ok: {len(links)} links of the installed manual")
 
 
+def check_notices(folder: Path, has_glibc: bool) -> None:
+    """Each crate in the binary has its licence texts, and only a static binary has those of glibc."""
+    crates = (folder / "rust-crates.txt").read_text()
+    tree = run("env", "--chdir", TOP, "cargo", "tree", "--locked", "--package", "millrace-cli", "--edges", "normal", "--prefix", "none")
+    linked = set(re.findall(r"^(\S+) v(\S+)$", tree, re.M))
+    assert linked and not (missing := [crate for crate in linked if "\n{} {}\n".format(*crate) not in crates]), missing
+    # The C libraries inside crates, a NOTICE file, and the MPL.
+    for text in ("aws-lc/LICENSE", "zstd/LICENSE", "Microsoft Corporation, Daan Leijen", "Apache Arrow", "Mozilla Public License"):
+        assert text in crates, text
+    assert "\nkafka-protocol " not in crates, "a crate that only tests use is listed"
+    assert "Apache Kafka" in (folder / "NOTICE").read_text() and (folder / "rust-standard-library.html").stat().st_size
+    assert (folder / "LICENSE").read_text() == (TOP / "LICENSE").read_text()
+    assert (folder / "glibc.txt").exists() == has_glibc
+    assert not has_glibc or "GNU LESSER GENERAL PUBLIC LICENSE" in (folder / "glibc.txt").read_text()
+    print(f"ok: the licence notices of {len(linked)} crates")
+
+
+def is_static(binary: Path) -> bool:
+    return "NEEDED" not in run("readelf", "--dynamic", binary)
+
+
+def notices() -> None:
+    """A static program and a dynamic one stand for Millrace, so that no build is needed."""
+    Path("main.c").write_text("int main(void) { return 0; }")
+    for name, options in {"static": ["-static"], "dynamic": []}.items():
+        run("cc", *options, "-o", name, "main.c")
+        run(TOP / "deploy/collect-licenses", name, f"{name}-licenses")
+        check_notices(Path(f"{name}-licenses"), name == "static")
+    assert "COPY --from=bin /out/licenses /usr/share/doc/millrace/licenses\n" in (TOP / "Dockerfile").read_text()
+    assert {"!LICENSE", "!deploy/NOTICE", "!deploy/collect-licenses"} <= set((TOP / ".dockerignore").read_text().split())
+
+
 def archive() -> None:
     folder = Path(os.environ.get("MILLRACE_RELEASE", "release"))
     if "MILLRACE_RELEASE" not in os.environ:
@@ -202,6 +235,7 @@ def archive() -> None:
     run("tar", "--strip-components=1", "-xf", *folder.glob("millrace-*-linux-*.tar.gz"))
     main_job(Processes(Path("bin").resolve()), "from the archive")
     check_links(Path("docs"))
+    check_notices(Path("licenses"), is_static(Path("bin/millrace")))
 
 
 def quick() -> None:
@@ -215,6 +249,8 @@ def quick() -> None:
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "the chart names another version"
     print(f"ok: {len(crates)} crates hold what their builds read")
     check_links(Path("root/usr/share/doc/millrace"))
+    check_notices(Path("root/usr/share/doc/millrace/licenses"), is_static(BINARY))
+    notices()
 
 
 # systemd starts only the journal and the enabled service: the usual units would configure the kernel.
@@ -463,7 +499,7 @@ def cargo() -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (quick, archive, deb, chart, helm, cargo)}
+    parts = {part.__name__: part for part in (quick, notices, archive, deb, chart, helm, cargo)}
     names = [word for word in sys.argv[1:] if word != "--debug"] or list(parts)
     if not set(names) <= set(parts):
         sys.exit(__doc__)
