@@ -1,6 +1,6 @@
 # Three brokers, each also a controller: `docker compose up --build --wait`, then bootstrap with
 # localhost:19092, localhost:19093 or localhost:19094 from this machine. The web console is at
-# http://localhost:18080. deploy/compose/gateways.yml adds HTTP and MQTT.
+# http://localhost:18080. deploy/compose/gateways.yml adds HTTP, MQTT and the schema registry.
 
 x-broker: &broker
   image: millrace

@@ -1,14 +1,17 @@
-# Gives each broker of docker-compose.yml an HTTP gateway and an MQTT gateway:
+# Adds an HTTP gateway, a schema registry and an MQTT gateway to each broker of docker-compose.yml:
 #
 #   docker compose -f docker-compose.yml -f deploy/compose/gateways.yml up --build --wait
 #
-# They have no logins, so their ports are published on loopback only. These variables change the defaults:
+# Broker 1 publishes the ports 18082 (HTTP), 18081 (schema registry) and 11883 (MQTT). Broker 2 adds 100 to each port,
+# and broker 3 adds 200. `millrace dev` uses other ports, so both clusters can run at the same time.
 #
-#   GATEWAY_ADDRESS  where the ports are published; with 0.0.0.0 the whole network can read and write
-#   GATEWAY_HOSTS    further host names by which callers reach the HTTP gateways
-#   GATEWAY_ORIGINS  the web sites whose pages may call them, as http://localhost:5173
-#   MQTT_ROUTES      where MQTT messages go, as FILTER:TOPIC,FILTER:TOPIC
-#   MQTT_RETAINED    the routed topics whose retained messages new subscribers get
+# The gateways need no login, so their ports are published on loopback only. These variables change the defaults:
+#
+#   GATEWAY_ADDRESS  the address on which the ports are published; with 0.0.0.0, the whole network can read and write
+#   GATEWAY_HOSTS    more host names that callers of the HTTP gateway and the schema registry may use
+#   GATEWAY_ORIGINS  the web sites whose pages may call the HTTP gateway and the registry, such as http://localhost:5173
+#   MQTT_ROUTES      the Kafka topics for MQTT messages, as FILTER:TOPIC,FILTER:TOPIC
+#   MQTT_RETAINED    the Kafka topics from which new subscribers receive retained messages
 
 x-environment: &environment
   # The addresses of the listener HOST do not work inside a container.
@@ -16,6 +19,7 @@ x-environment: &environment
   KAFKA_MILLRACE_GATEWAY_HTTP_LISTENER: http://:8082
   KAFKA_MILLRACE_GATEWAY_HTTP_ALLOWED_HOSTS: ${GATEWAY_HOSTS:-}
   KAFKA_MILLRACE_GATEWAY_HTTP_ALLOWED_ORIGINS: ${GATEWAY_ORIGINS:-}
+  KAFKA_MILLRACE_GATEWAY_SCHEMAS_LISTENER: http://:8081
   KAFKA_MILLRACE_GATEWAY_MQTT_LISTENER: mqtt://:1883
   KAFKA_MILLRACE_GATEWAY_MQTT_ROUTES: "${MQTT_ROUTES:-#:mqtt}"
   KAFKA_MILLRACE_GATEWAY_MQTT_RETAINED_TOPICS: ${MQTT_RETAINED:-}
@@ -23,10 +27,19 @@ x-environment: &environment
 services:
   broker-1:
     environment: *environment
-    ports: ["${GATEWAY_ADDRESS:-127.0.0.1}:8082:8082", "${GATEWAY_ADDRESS:-127.0.0.1}:1883:1883"]
+    ports:
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18082:8082"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18081:8081"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:11883:1883"
   broker-2:
     environment: *environment
-    ports: ["${GATEWAY_ADDRESS:-127.0.0.1}:8182:8082", "${GATEWAY_ADDRESS:-127.0.0.1}:1983:1883"]
+    ports:
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18182:8082"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18181:8081"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:11983:1883"
   broker-3:
     environment: *environment
-    ports: ["${GATEWAY_ADDRESS:-127.0.0.1}:8282:8082", "${GATEWAY_ADDRESS:-127.0.0.1}:2083:1883"]
+    ports:
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18282:8082"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:18281:8081"
+      - "${GATEWAY_ADDRESS:-127.0.0.1}:12083:1883"

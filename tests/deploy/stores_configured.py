@@ -133,13 +133,22 @@ def compose_gateways(tree: Tree) -> None:
     services = compose_services("gateways")
     for node, service in enumerate(services[f"broker-{number}"] for number in (1, 2, 3)):
         ports = {(port["host_ip"], int(port["published"]), port["target"]) for port in service["ports"]}
-        assert ports > {("127.0.0.1", usual + 100 * node, usual) for usual in (8082, 1883)}
+        assert ports > {("127.0.0.1", 10000 + usual + 100 * node, usual) for usual in (8082, 8081, 1883)}
+        # `millrace dev` has its brokers and gateways below 10000, and its controllers from 19192 on.
+        assert all(10000 < published < 19192 for _, published, _ in ports), ports
         assert "KAFKA_MILLRACE_GATEWAY_HTTP_LISTENER" in service["environment"]
-    alone = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@broker-1:9093", "KAFKA_DEFAULT_REPLICATION_FACTOR": "1", "KAFKA_MIN_INSYNC_REPLICAS": "1"}
+    alone = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@broker-1:9093", "KAFKA_DEFAULT_REPLICATION_FACTOR": "1", "KAFKA_MIN_INSYNC_REPLICAS": "1",
+             "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}
     with tree.container(services["broker-1"]["environment"] | alone) as container:
         container.write("/etc/hosts", "127.0.0.1 localhost\n127.0.0.2 kafka broker-1\n")
         container.start()
         a_message_of_mqtt_is_read_by_http(container, "broker-1", 1883)
+        # A request to a published port arrives at the container's address, with the host's port in its Host header.
+        curl = ["nsenter", f"--target={container.pid}", "--net", "curl", "-sSf", "--noproxy", "*"]
+        curl += ["--connect-to", "localhost:18081:127.0.0.2:8081", "--connect-to", "localhost:18082:127.0.0.2:8082"]
+        schema = ["-H", "Content-Type: application/json", "-d", json.dumps({"schema": '"string"'})]
+        assert json.loads(run(*curl, *schema, "http://localhost:18081/subjects/orders-value/versions"))["id"] == 1
+        assert json.loads(run(*curl, "http://localhost:18082/v1/topics/mqtt/keys/meters/1"))["value"] == "42"
 
 
 def helm_gateways(tree: Tree) -> None:
