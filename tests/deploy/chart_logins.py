@@ -103,7 +103,8 @@ def api_server(objects: dict[str, Json]) -> Iterator[list[str]]:
     for version, names in kinds.items():
         resources = [{"name": f"{kind.lower()}s", "kind": kind, "namespaced": True, "verbs": ["get", "list"]} for kind in names]
         answers["/api/v1" if version == "v1" else f"/apis/{version}"] = {"groupVersion": version, "resources": resources}
-    for path, fields in ({"configmaps/kube-root-ca.crt": {}} | objects).items():
+    objects = {"configmaps/kube-root-ca.crt": {}, **objects}
+    for path, fields in objects.items():
         [kind] = [kind for kind in kinds["v1"] if path.startswith(kind.lower())]
         answers[f"/api/v1/namespaces/shop/{path}"] = {"apiVersion": "v1", "kind": kind, "metadata": {"name": path.split("/")[1]}} | fields
 
