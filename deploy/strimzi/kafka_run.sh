@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The command of Strimzi's Kafka pods: formats the volumes and starts a node from the files that the
-# operator mounts. See docs/start/strimzi.md.
+# operator mounts. See docs/start/image.md.
 set -euo pipefail
 mounted=${BASH_SOURCE[0]%/*}/custom-config
 server=$mounted/server.config

@@ -1,4 +1,4 @@
-"""Four nodes as Strimzi runs them, through the scripts of deploy/strimzi; see docs/start/strimzi.md.
+"""Four nodes as Strimzi runs them, through the scripts of deploy/strimzi; see docs/start/image.md.
 
 The mounted files have the properties of the operator's KafkaBrokerConfigurationBuilder, with ports
 and paths of this test. A mock stands in for the API server of Kubernetes, and
