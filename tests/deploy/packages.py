@@ -2,9 +2,10 @@
 written before and after its leader is killed, and all of them read.
 
     tests/run packages quick            the Debian package, unpacked, and its manual's links; no crate's build needs a file of another
+    tests/run packages notices          the licence notices for a static and a dynamic binary; `quick` includes this
     tests/run packages archive          the archive of deploy/release; with MILLRACE_RELEASE, the one in that folder
     tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
-    tests/run packages chart            what the chart makes of its values; needs helm
+    tests/run packages chart            what the chart makes of its values, and of those of older charts; needs helm and the history
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
     tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
 
@@ -23,6 +24,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Callable, Protocol
 
+import chart_logins
 import processes
 from processes import Failed, output_of as run, until_none
 
@@ -193,6 +195,38 @@ def check_links(manual: Path) -> None:
     print(f"ok: {len(links)} links of the installed manual")
 
 
+def check_notices(folder: Path, has_glibc: bool) -> None:
+    """Each crate in the binary has its licence texts, and only a static binary has those of glibc."""
+    crates = (folder / "rust-crates.txt").read_text()
+    tree = run("env", "--chdir", TOP, "cargo", "tree", "--locked", "--package", "millrace-cli", "--edges", "normal", "--prefix", "none")
+    linked = set(re.findall(r"^(\S+) v(\S+)$", tree, re.M))
+    assert linked and not (missing := [crate for crate in linked if "\n{} {}\n".format(*crate) not in crates]), missing
+    # The C libraries inside crates, a NOTICE file, and the MPL.
+    for text in ("aws-lc/LICENSE", "zstd/LICENSE", "Microsoft Corporation, Daan Leijen", "Apache Arrow", "Mozilla Public License"):
+        assert text in crates, text
+    assert "\nkafka-protocol " not in crates, "a crate that only tests use is listed"
+    assert "Apache Kafka" in (folder / "NOTICE").read_text() and (folder / "rust-standard-library.html").stat().st_size
+    assert (folder / "LICENSE").read_text() == (TOP / "LICENSE").read_text()
+    assert (folder / "glibc.txt").exists() == has_glibc
+    assert not has_glibc or "GNU LESSER GENERAL PUBLIC LICENSE" in (folder / "glibc.txt").read_text()
+    print(f"ok: the licence notices of {len(linked)} crates")
+
+
+def is_static(binary: Path) -> bool:
+    return "NEEDED" not in run("readelf", "--dynamic", binary)
+
+
+def notices() -> None:
+    """A static program and a dynamic one stand for Millrace, so that no build is needed."""
+    Path("main.c").write_text("int main(void) { return 0; }")
+    for name, options in {"static": ["-static"], "dynamic": []}.items():
+        run("cc", *options, "-o", name, "main.c")
+        run(TOP / "deploy/collect-licenses", name, f"{name}-licenses")
+        check_notices(Path(f"{name}-licenses"), name == "static")
+    assert "COPY --from=bin /out/licenses /usr/share/doc/millrace/licenses\n" in (TOP / "Dockerfile").read_text()
+    assert {"!LICENSE", "!deploy/NOTICE", "!deploy/collect-licenses"} <= set((TOP / ".dockerignore").read_text().split())
+
+
 def archive() -> None:
     folder = Path(os.environ.get("MILLRACE_RELEASE", "release"))
     if "MILLRACE_RELEASE" not in os.environ:
@@ -201,6 +235,7 @@ def archive() -> None:
     run("tar", "--strip-components=1", "-xf", *folder.glob("millrace-*-linux-*.tar.gz"))
     main_job(Processes(Path("bin").resolve()), "from the archive")
     check_links(Path("docs"))
+    check_notices(Path("licenses"), is_static(Path("bin/millrace")))
 
 
 def quick() -> None:
@@ -214,6 +249,8 @@ def quick() -> None:
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "the chart names another version"
     print(f"ok: {len(crates)} crates hold what their builds read")
     check_links(Path("root/usr/share/doc/millrace"))
+    check_notices(Path("root/usr/share/doc/millrace/licenses"), is_static(BINARY))
+    notices()
 
 
 # systemd starts only the journal and the enabled service: the usual units would configure the kernel.
@@ -353,17 +390,19 @@ def run_pods(title: str, values: Json, client: str) -> None:
     main_job(pods, f"in the chart's pods ({title})")
 
 
-def default_logins() -> None:
-    """`helm template` does not guess whether a cluster is new, and takes no port from the users of an old one."""
-    def protocols(text: str) -> Json:
-        return {"auth": {}, "config": {"listener.security.protocol.map": text}}
+def gateway_affinity() -> None:
+    """Amazon's controller refuses a load balancer with session affinity."""
+    def affinity(external: Json) -> str:
+        values = {"gateways": {"http": {"enabled": True}}, "external": {"allowAnonymous": True, **external}}
+        [service] = [found for found in parse_yaml(render(values)) if found["metadata"]["name"] == "kafka-gateways"]
+        return service["spec"]["sessionAffinity"]
 
-    unclear: list[Json] = [{"auth": {}}, {"auth": None}, {"auth": {}, "tls": {"secretName": "tls"}}, protocols("UNUSED:SASL_SSL")]
-    for values in unclear:
-        assert "set auth.enabled=false if" in render(values, status=1)
-    assert "new passwords each time" in render({"auth": {"enabled": True}}, status=1)
-    for values in (protocols("CLIENT:SASL_PLAINTEXT"), {"auth": {}, "tls": {"secretName": "tls", "clientAuth": "required"}}):
-        assert not re.search(r"authorizer\.class|http\.token", render(values))
+    assert affinity({"gatewaysType": "LoadBalancer"}) == "None"
+    assert affinity({"gatewaysType": "LoadBalancer", "gatewaysSessionAffinity": None}) == "None"
+    assert affinity({"gatewaysType": "LoadBalancer", "gatewaysSessionAffinity": "ClientIP"}) == "ClientIP"
+    assert affinity({"gatewaysType": "NodePort"}) == "ClientIP"
+    assert affinity({"gatewaysType": "NodePort", "gatewaysSessionAffinity": "None"}) == "None"
+    assert "gatewaysSessionAffinity" in render({"external": {"gatewaysSessionAffinity": "Cookie"}}, status=1)
 
 
 def mirror_pod() -> None:
@@ -386,13 +425,13 @@ def mirror_pod() -> None:
 
 def chart() -> None:
     """What the chart makes of values that `tests/run kubernetes` does not install."""
-    default_logins()
+    gateway_affinity()
     mirror_pod()
     logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
     assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
-    assert "OTHER would serve without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
+    assert "OTHER would accept clients without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
     assert "without a login" in render({"external": {"enabled": True}}, status=1)
-    assert "only by TLS" in render(AUTH | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
+    assert "only over TLS" in render(AUTH | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
     assert "need auth.enabled" in render({"auth": {"enabled": False, "acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
     assert "console.listener=http://127.0.0.1:8092" in render(AUTH | {"console": {"enabled": True}})
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
@@ -414,20 +453,18 @@ def chart() -> None:
     node, sidecar = pod["containers"]
     assert pod["priorityClassName"] == "high" and sidecar["name"] == "beside" and not node["securityContext"]["readOnlyRootFilesystem"]
     assert "log.retention.ms=604800000\n" in render({"config": {"log.retention.ms": 604800000}})
-    assert "controllers is above replicas" in render({"replicas": 1}, status=1)
+    assert "controllers is greater than replicas" in render({"replicas": 1}, status=1)
     for folders in ("/tmp/kraft-combined-logs", "/data/a,/database", "/data/../tmp"):
         assert "is on no volume" in render({"config": {"log.dirs": folders}}, status=1)
     assert "is on no volume" in render({"config": {"metadata.log.dir": "/tmp/metadata"}}, status=1)
     render({"config": {"log.dirs": "/data/logs, /second/logs"}, "extraVolumeMounts": [{"name": "second", "mountPath": "/second"}]})
     render({"config": {"log.dirs": "logs,${env:MORE},", "metadata.log.dir": "", "log.dir": "/tmp/unused"}})
-    render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN", "listener.name.client.sasl.enabled.mechanisms": "SCRAM-SHA-512"}})
-    assert "log in by SCRAM-SHA-512" in render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, status=1)
-    assert "all rights" in render(AUTH | {"config": {"authorizer.class.name": ""}}, status=1)
     assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})
-    assert "no valid name of a Service" in render({"fullnameOverride": "1kafka.a"}, status=1)
+    assert "not a valid Service name" in render({"fullnameOverride": "1kafka.a"}, status=1)
     assert "need tls.secretName" in render({"tls": {"clientAuth": "required"}}, status=1)
     assert "secret" in render({"tls": {"secret": "kafka-tls"}}, status=1)
     print("ok: the chart renders and refuses values")
+    chart_logins.check()
 
 
 def helm() -> None:
@@ -462,7 +499,7 @@ def cargo() -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (quick, archive, deb, chart, helm, cargo)}
+    parts = {part.__name__: part for part in (quick, notices, archive, deb, chart, helm, cargo)}
     names = [word for word in sys.argv[1:] if word != "--debug"] or list(parts)
     if not set(names) <= set(parts):
         sys.exit(__doc__)
