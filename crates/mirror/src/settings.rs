@@ -249,8 +249,8 @@ mod tests {
         for (text, expected) in [
             ("Topic=a", "did you mean topics?"),
             ("retention.ms=1", "put source., target. or topic."),
-            ("topics=*(", "write a regular expression"),
-            ("topics=", "write a regular expression"),
+            ("topics=*(", "expected a regular expression"),
+            ("topics=", "expected a regular expression"),
             ("acls=yes", "write true or false"),
             ("interval.ms=0", "from 100 to 60000"),
             ("replication.factor=-1", "at least 1"),

@@ -135,7 +135,8 @@ fn risks(survivor: &Survivor, stranded: &Stranded) -> String {
     format!(
         "What may be lost:\n{}\
          - Changes that the other voters made without this one: topics, settings, ACLs, users, ISRs.\n\
-         - Records that only the other voters had.\n\
+         - Records that only the other voters had. If this node has crashed, any partition may need an\n  \
+           unclean election.\n\
          - Partitions in sync only on the other voters, which need an unclean election: {}\n\
          - Partitions with replicas only on the other voters: {}\n\n\
          If several controllers still have metadata, recover only the one with the highest epoch, and\n\
@@ -149,11 +150,11 @@ fn risks(survivor: &Survivor, stranded: &Stranded) -> String {
 fn next_steps(id: BrokerId, copy: &Path) -> String {
     format!(
         "Controller {id} is now the only voter. Its former metadata is in {}.\n\
-         1. Start it, and then the other nodes that still have their disks.\n\
-         2. Format each lost controller with the cluster's id, and start it under its old node.id.\n   \
-         It copies the metadata, and votes again.\n\
-         3. Run `millrace doctor`. It names the partitions that still lack a leader. If this node had crashed,\n\
-         \x20  some wait until a lost broker is back under its old node.id, or is unregistered.",
+         1. Start this node, and then the other nodes that still have their disks.\n\
+         2. Run `millrace doctor`. If partitions have no leader, run the unclean election that doctor prints.\n\
+         3. Format each lost controller with the cluster id, and start it with its old node.id.\n   \
+         The controller copies the metadata, and becomes a voter again.\n\
+         4. Run `millrace doctor` again.",
         copy.display()
     )
 }
@@ -163,9 +164,9 @@ fn steps_after_a_copy(id: BrokerId, copy: &Path) -> String {
         "Controller {id} has raised all epochs. Its former metadata is in {}.\n\
          1. The copy may have a shorter retention, so turn deletion off: add log.initial.task.delay.ms=31536000000\n   \
          and log.cleaner.enable=false to the properties of all brokers.\n\
-         2. Start the controller and all brokers. A partition gets its leader when two of its replicas run.\n\
+         2. Start the controller and all brokers. A partition gets its leader when two of its replicas are running.\n\
          3. Repeat the changes of settings since the copy. Then remove the two lines, and restart the brokers.\n\
-         4. Run `millrace doctor`. It names the logs that were set aside, and a store to take over.",
+         4. Run `millrace doctor`. Doctor lists the logs that were set aside, and any object store to take over.",
         copy.display()
     )
 }

@@ -22,7 +22,8 @@ pub async fn run(bootstrap: &Bootstrap, output: Output) -> Result<(), Failure> {
                 continue;
             }
             let now = cluster.host().clock.wall();
-            let (processes, problems) = (notes.processes(now), notes.problems(now));
+            let processes = notes.processes(now);
+            let problems = notes.problems(now);
             table.row([name.to_owned(), processes.to_string(), problems.len().to_string()]);
             documents.push(json!({"mirror": name, "processes": processes, "problems": problems}));
         }

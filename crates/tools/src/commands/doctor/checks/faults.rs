@@ -193,7 +193,7 @@ impl Case<'_> {
         if self.impact.leaderless.iter().any(has_lost_isr) {
             let lost = "the in-sync replicas have lost their disks or records; if none of those \
                         disks can be recovered, start all brokers that still have their disks, and \
-                        run the election below";
+                        run an unclean election with `millrace leader-election`";
             finding = finding.step(lost, []);
         }
         finding.step(advice, []).step(WATCH, self.watch())

@@ -29,7 +29,8 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }
     if voters.len() < SAFE_VOTERS && facts.brokers.len() >= SAFE_VOTERS {
         let advice = "start more controllers, and add each with `millrace quorum add-controller \
-                      --controller-id ID` once this command lists it as an observer";
+                      --controller-id ID` once this command lists it as an observer; after \
+                      `quorum recover`, the former voters rejoin automatically when they start";
         let finding = Check::WeakQuorum
             .warning(format!("the quorum has only {}", counted(voters.len(), "voter")))
             .effect("if one controller fails, no partition gets a new leader");

@@ -435,7 +435,7 @@ fn a_budget_is_named_before_it_runs_out() {
     check("Warning budget", "70% of their budget of 300 files on broker 2", |facts| {
         held(facts, "connections", 210)
     });
-    check("Warning budget", r#"abandoned; 2 begin with \"billing-job-\"""#, |facts| {
+    check("Warning budget", r#"no longer used; 2 begin with \"billing-job-\"""#, |facts| {
         held(facts, "coordinators", 210);
         for (id, state) in [
             ("billing-job-7f3a", "Empty"),

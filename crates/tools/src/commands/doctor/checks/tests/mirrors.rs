@@ -102,7 +102,7 @@ fn copied_groups_do_not_count_as_abandoned() {
             facts.groups.entry(id.into()).or_default().state = "Empty".into();
         }
     };
-    check("Warning budget", "abandoned; 3 begin", fill);
+    check("Warning budget", "no longer used; 3 begin", fill);
     check(
         "Warning budget",
         "except groups whose committed offsets a mirror copies; 2 begin",
