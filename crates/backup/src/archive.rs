@@ -65,7 +65,9 @@ impl Archive {
         let all = self.snapshots().await?;
         let place = self.store.name("");
         match wanted {
-            _ if all.is_empty() => Err(Failure::new(format!("{place} holds no finished backup"))),
+            _ if all.is_empty() => {
+                Err(Failure::new(format!("{place} holds no finished backup; check the path")))
+            }
             None => Ok(all),
             Some(number) if all.contains(&number) => Ok(vec![number]),
             Some(number) => Err(Failure::new(format!(

@@ -106,5 +106,9 @@ impl Selection {
 
 /// Words the failure of a part, whose name for `--skip` is `part`.
 pub fn or_skip(part: &str) -> impl FnOnce(Failure) -> Failure {
-    move |failure| Failure::new(format!("{failure}; --skip {part} leaves this part out"))
+    move |failure| {
+        Failure::new(format!(
+            "{failure}; fix that, or add --skip {part} to continue without the {part}"
+        ))
+    }
 }

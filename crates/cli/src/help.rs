@@ -14,7 +14,7 @@ use millrace_config::table::Scope;
 /// The headings of the help, each with its main commands, and with the commands that only `help all` shows.
 const GROUPS: &[(&str, &str, &str)] = &[
     ("Get started", "dev topics produce consume get groups queue schemas doctor", ""),
-    ("Run a node", "start stop storage health config gateway", "format random-uuid"),
+    ("Run a node", "format start stop storage health config gateway", "random-uuid"),
     (
         "Operate a cluster",
         "configs broker rebalance quorum features bench",

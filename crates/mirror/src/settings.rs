@@ -251,7 +251,7 @@ mod tests {
             ("retention.ms=1", "put source., target. or topic."),
             ("topics=*(", "expected a regular expression"),
             ("topics=", "expected a regular expression"),
-            ("acls=yes", "write true or false"),
+            ("acls=yes", "expected true or false"),
             ("interval.ms=0", "from 100 to 60000"),
             ("replication.factor=-1", "at least 1"),
             ("name=a:b", "is not a valid mirror name"),

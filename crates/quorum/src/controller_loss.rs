@@ -24,7 +24,8 @@ pub struct Outage {
     pub without_metadata: BTreeSet<BrokerId>,
     /// The other voters.
     pub sound: BTreeSet<BrokerId>,
-    /// Whether some voters answer, and none of them has been in a cluster.
+    /// Whether neither this node nor a voter that answers has been in a cluster. A node with a new disk and a
+    /// wrong cluster id is in that state too, because the voters refuse its calls.
     pub is_new_cluster: bool,
 }
 
@@ -77,8 +78,9 @@ impl fmt::Display for Outage {
         if self.is_new_cluster && !self.silent.is_empty() {
             return write!(
                 f,
-                "a new cluster waits for all of its initial controllers, and cannot reach {}; check \
-                 that every controller runs, is reachable, and was formatted with the same cluster id",
+                "this node has not joined a cluster yet, and cannot reach {}. Check that the \
+                 controllers run, are reachable, and have the same cluster id as this node; a new \
+                 cluster waits for all of its initial controllers",
                 named(&self.silent)
             );
         }

@@ -133,8 +133,8 @@ async fn send(
                         log_limited!(
                             warn,
                             why,
-                            "another node refuses this one: {why}. Check the cluster id, node.id and \
-                             the addresses of the controllers on both"
+                            "another node refuses this node: {why}. Check the cluster id, node.id and \
+                             the addresses of the controllers on both nodes"
                         );
                     }
                     failure = ConnectionFailure::Broken(place(), status.to_string());

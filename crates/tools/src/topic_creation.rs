@@ -22,7 +22,7 @@ pub(crate) async fn wait_for_topic(
         let topics = cluster.list_topics().await.unwrap_or_default();
         let similar = most_similar(topic, topics.iter().map(|(name, _)| name.as_str()));
         let hint = similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
-        eprintln!("WARN: the topic {topic} did not exist, and has been created empty{hint}");
+        eprintln!("WARN: the topic {topic} did not exist, and has been created{hint}");
     }
     Ok(())
 }

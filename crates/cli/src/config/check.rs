@@ -109,7 +109,7 @@ fn without_repetitions<'a>(
                 continue;
             }
         };
-        let message = format!("This value has no effect: {winner} gives {} another.", entry.name);
+        let message = format!("This value has no effect: {winner} sets {} again.", entry.name);
         warnings.push(Problem { lines: vec![entry.line], is_error: false, message });
     }
     (in_force, warnings)

@@ -99,7 +99,7 @@ fn slips_get_a_tip() {
     fs::write(node.folder.path().join("plan"), plan).unwrap();
     for (line, status, words) in [
         ("topics create orders", 0, "Created"),
-        ("produce ordrs < /dev/null", 0, "has been created empty; did you mean orders?"),
+        ("produce ordrs < /dev/null", 0, "has been created; did you mean orders?"),
         ("topics alter orders --config a=b", 1, "millrace configs --alter"),
         ("topics create t --config retension.ms=1", 1, "did you mean retention.ms?"),
         ("configs --alter --topic orders --add-config retension.ms=1", 1, "mean retention.ms?"),

@@ -52,7 +52,7 @@ fn a_consumer_says_that_it_created_its_topic(node: &Node) {
         output(node, &format!("{consumer} & {wait}; kill $!; wait; head -n 1 log.{topic}"))
     };
     let warning =
-        "WARN: the topic ordres did not exist, and has been created empty; did you mean orders?\n";
+        "WARN: the topic ordres did not exist, and has been created; did you mean orders?\n";
     assert_eq!(consume("ordres"), warning);
     assert_eq!(consume("orders"), "1\n");
 }

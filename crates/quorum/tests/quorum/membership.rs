@@ -308,12 +308,12 @@ fn a_node_of_another_cluster_says_why_it_cannot_join() {
     until("a controller", || cluster.running().any(|node| node.quorum.is_active()).then_some(()));
     let sides = ["node 1 of cluster cluster-under-test", "node 4 of cluster cluster-of-strangers"];
     until("the node to name both clusters", || {
-        let lines = logged(&["another node refuses this one", sides[0], sides[1]]);
+        let lines = logged(&["another node refuses this node", sides[0], sides[1]]);
         (!lines.is_empty()).then_some(())
     });
     // It asks some twenty times a second.
     std::thread::sleep(Duration::from_millis(700));
-    for text in ["another node refuses this one", "refused a call"] {
+    for text in ["another node refuses this node", "refused a call"] {
         assert_eq!(logged(&[text, sides[0], sides[1]]).len(), 1, "{text}");
     }
 }

@@ -26,7 +26,8 @@ const NO_MAJORITY: &str = "no majority of the controllers answers";
 
 /// A node without metadata is of a new cluster, or has a new disk.
 const NO_CLUSTER: &str = "it waits for the controllers: a new cluster needs all of its initial \
-                          controllers, and an existing cluster needs a majority";
+                          controllers, and an existing cluster needs a majority; the log \
+                          has the reason";
 
 const NOT_JOINED: &str = "it has not joined its cluster yet";
 

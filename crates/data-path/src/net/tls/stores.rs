@@ -192,17 +192,21 @@ fn check_renewal(
     settings: &Settings,
     now: Timestamp,
 ) -> Result<(), TlsError> {
+    const RESTART: &str = "(if the change is intended, restart the node)";
     let refuse =
         |fault: &str| Err(TlsError(format!("the new certificate {} {fault}", new.subject)));
     if !(new.not_before..=new.not_after).contains(&now) {
         return refuse("has expired or is not valid yet");
     }
     if new.subject != old.subject && !settings.get::<bool>(broker::SSL_ALLOW_DN_CHANGES) {
-        return refuse(&format!("is not for {}, and ssl.allow.dn.changes is false", old.subject));
+        let subject = &old.subject;
+        return refuse(&format!(
+            "is not for {subject}, and ssl.allow.dn.changes is false {RESTART}"
+        ));
     }
     match old.alternative_names.iter().find(|name| !new.alternative_names.contains(name)) {
         Some(lost) if !settings.get::<bool>(broker::SSL_ALLOW_SAN_CHANGES) => {
-            refuse(&format!("lacks the name {lost}, and ssl.allow.san.changes is false"))
+            refuse(&format!("lacks the name {lost}, and ssl.allow.san.changes is false {RESTART}"))
         }
         _ => Ok(()),
     }
