@@ -71,7 +71,7 @@ fn mirror_copies(realm: &Realm, broker: &str, binary: &OsStr) {
         .with("replication.factor", "1")
         .write(file.as_ref());
     let checked = realm.run(binary, &["mirror", "check", &file]);
-    assert!(checked.contains("tickets with 1 in place of 2"), "{checked}");
+    assert!(checked.contains("tickets with 1 instead of 2"), "{checked}");
     let run = realm.command(binary, &["mirror", "run", &file]);
     let _mirror = Process::start(run, realm.path("mirror-log").as_ref());
     realm.run(binary, &["mirror", "wait", &file, "--timeout-ms", "60000"]);

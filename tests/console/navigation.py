@@ -106,7 +106,7 @@ def a_shared_link_opens_with_the_rights_of_its_reader(admin: Tab, _: Cluster) ->
     tab.click("Create topic")
     tab.fill({"Name": "forbidden"})
     tab.click("Create")
-    expect(tab.dialog.get_by_role("alert")).to_contain_text(re.compile("authoriz|right", re.I))
+    expect(tab.dialog.get_by_role("alert")).to_contain_text(re.compile("authoriz|permission", re.I))
     tab.press("Escape")
 
     tab.page.context.clear_cookies()

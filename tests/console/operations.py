@@ -67,7 +67,7 @@ def the_transaction_that_holds_consumers_back_is_named_and_aborted(tab: Tab, clu
     tab.press("Control+k", *"transac", "Enter")
     tab.titled("Transactions")
     held = tab.main.get_by_role("table", name="partitions held back").locator("tbody tr")
-    expect(held).to_have_text([re.compile(r"^ledger-0payoutsOpen.*3What helps$"), re.compile(r"^ledger-1<img.*1What helps$")])
+    expect(held).to_have_text([re.compile(r"^ledger-0payoutsOpen.*3What to do$"), re.compile(r"^ledger-1<img.*1What to do$")])
     listed = tab.main.get_by_role("table", name="transactions").locator("tbody tr")
     expect(listed).to_have_text([re.compile(r"^payoutsOngoing\d.*10 minutes1"), re.compile(r"^<img.*Ongoing\d.*10 minutes2")])
     pictures(tab, "transactions")
