@@ -42,18 +42,26 @@ impl NodeDialer {
         tls: Arc<NodeTls>,
         secret: Option<&NodeSecret>,
     ) -> Result<NodeDialer, ConfigError> {
+        let with_secret = |NodeSecret { secret, .. }: &NodeSecret| {
+            NodeCredential::Sasl(ClientCredential::Node {
+                id: config.node_id,
+                secret: secret.clone(),
+            })
+        };
         let mut credentials = BTreeMap::new();
         let mut reasons = Reasons::default();
         for name in config.listeners_in_use() {
-            let credential = match secret.filter(|secret| secret.is_sent) {
-                Some(NodeSecret { secret, .. }) => {
-                    let own = ClientCredential::Node { id: config.node_id, secret: secret.clone() };
-                    Ok(Some(NodeCredential::Sasl(own)))
-                }
-                None => NodeCredential::read(config, name),
-            };
             let is_needed =
                 name == config.controller_listener() || name == config.inter_broker_listener;
+            let credential = match secret {
+                Some(secret) if secret.is_sent => Ok(Some(with_secret(secret))),
+                // In a rolling restart, other brokers move to a listener for which this node has no
+                // login yet. The secret is then the only login, even if this node only accepts it.
+                Some(secret) if !is_needed => {
+                    NodeCredential::read(config, name).or_else(|_| Ok(Some(with_secret(secret))))
+                }
+                _ => NodeCredential::read(config, name),
+            };
             if is_needed && let Err(why) = &credential {
                 reasons.add(&why.0);
             }
