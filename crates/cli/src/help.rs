@@ -100,6 +100,7 @@ fn list(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{text}{style}Options:{style:#}\n{{options}}\n\n\
          A command connects to the first of: --bootstrap-server, ${VARIABLE},\n\
          the running `millrace dev` cluster, localhost:9092.\n\
+         For a secured cluster, pass --command-config FILE or set $MILLRACE_COMMAND_CONFIG.\n\
          `millrace COMMAND --help` explains a command.\n{closing}"
     );
     grammar.help_template(template)

@@ -64,8 +64,9 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
         let cluster_id = found.cluster_id.take().or_else(|| config.first_start.cluster_id.clone());
         let Some(cluster_id) = cluster_id else {
             return refuse(format!(
-                "The directory {} is not formatted; run: millrace format -t CLUSTER_ID \
-                 -c server.properties",
+                "The directory {} is not formatted; run: millrace format -t <cluster id> \
+                 -c server.properties. All nodes need the same id: `millrace cluster cluster-id` \
+                 prints that of a running cluster, and `millrace random-uuid` creates one",
                 config.metadata_log_dir.display()
             ));
         };

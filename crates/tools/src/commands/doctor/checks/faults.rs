@@ -174,7 +174,10 @@ impl Case<'_> {
              after its log has been compared with a second replica",
             self.id
         );
-        let advice = format!("start {}", named("broker", awaited));
+        let advice = format!(
+            "start {}; if those disks are permanently lost, run an unclean election instead",
+            named("broker", awaited)
+        );
         Check::NoLeader.warning(problem).step(&advice, []).step(WATCH, self.watch())
     }
 
