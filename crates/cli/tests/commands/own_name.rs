@@ -103,8 +103,8 @@ fn kafkas_names_keep_their_habits(node: &Node) {
 }
 
 fn help_has_headings(node: &Node) {
-    node.check("millrace --help", 0, &["Get started: dev Start a cluster", "Run a node: start"]);
+    node.check("millrace --help", 0, &["Get started: dev Start a cluster", "Run a node: format"]);
     assert!(!output(node, "millrace --help").contains("perf-test"));
-    node.check("millrace help all", 0, &["Run a node: start", "test tools: producer-perf-test"]);
+    node.check("millrace help all", 0, &["Run a node: format", "test tools: producer-perf-test"]);
     node.check("millrace topics --help", 0, &["Examples: millrace topics create"]);
 }

@@ -245,7 +245,7 @@ fn a_new_cluster_says_that_it_waits_for_its_last_controller() {
     let mut cluster = Cluster::new(3, 3);
     (1..=2).for_each(|id| cluster.start(id).unwrap());
     until("both nodes to say so", || {
-        let lines = logged(&["a new cluster waits for all", "cannot reach controller 3;"]);
+        let lines = logged(&["a new cluster waits for all", "cannot reach controller 3."]);
         (lines.len() == 2).then_some(())
     });
     assert_eq!(logged(&["quorum recover"]), [""; 0]);
