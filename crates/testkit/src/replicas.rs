@@ -110,15 +110,11 @@ fn batches(folder: &Path) -> Result<Vec<Batch>, String> {
     Ok(batches)
 }
 
-/// Where the batch ends that has this byte of a segment, if one has it. Unlike the first bytes of a
-/// batch, its last ones are covered by its checksum.
-pub fn end_of_batch(segment: &[u8], place: usize) -> Option<usize> {
-    let mut end = 0;
-    let mut ends = batches_of(segment).into_iter().map(|batch| {
-        end += batch.length;
-        end
-    });
-    ends.find(|end| *end > place)
+/// The position in a segment where the last batch ends that begins at or before `offset`. Unlike the
+/// first bytes of a batch, its last ones are covered by its checksum.
+pub fn end_of_batch(segment: &[u8], offset: i64) -> Option<usize> {
+    let batches = batches_of(segment).into_iter().take_while(|batch| batch.base_offset <= offset);
+    batches.map(|batch| batch.length).reduce(|end, length| end + length)
 }
 
 /// Whole batches up to the first place that holds none (a preallocated or torn tail).

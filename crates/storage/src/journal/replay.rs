@@ -102,7 +102,7 @@ fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<
         }
     }
     if restored_bytes > 0 {
-        tracing::info!(directory = %path.display(), bytes = restored_bytes, "restored records from the journal; a power failure happened before they were synced to their segments");
+        tracing::info!(directory = %path.display(), bytes = restored_bytes, "restored records from the journal; they were missing or damaged in their segments. This is normal after a power failure or a crash of the machine; otherwise, check the disk");
     }
     if Planted::ReplayNotSynced.is_here() {
         return Ok(());
