@@ -94,6 +94,10 @@ pub(crate) const NUMBERED_ERASURES: i16 = 10;
 /// would give the same texts other ids when it leads the registry.
 pub(crate) const CONFLUENT_SCHEMA_IDS: i16 = NUMBERED_ERASURES;
 
+/// The level of [`RECORDS_FEATURE`] for everything that release 0.6.0 stores or sends and 0.5.0 cannot read. It ends
+/// the way back to 0.5.0, so only the operator or a new cluster raises it.
+pub(crate) const RELEASE_0_6: i16 = 11;
+
 /// The name of [`FeatureRange::witness`].
 pub(crate) const WITNESS: &str = "millrace.witness";
 
@@ -114,7 +118,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, NUMBERED_ERASURES)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, RELEASE_0_6)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

@@ -27,7 +27,7 @@ use millrace_model::{
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{ReplicationSettings, Resource, ResourceKind};
 use crate::feature::{
-    CONFLUENT_SCHEMA_IDS, EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES,
+    CONFLUENT_SCHEMA_IDS, EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, RELEASE_0_6, SHARED_STATES,
     VERIFIED_REPLICAS,
 };
 use crate::partition::{Partition, SharedState};
@@ -134,6 +134,12 @@ impl Image {
     /// Whether new schemas get their ids by Confluent's rule. Once true, it stays true.
     pub fn has_confluent_schema_ids(&self) -> bool {
         self.feature(RECORDS_FEATURE) >= CONFLUENT_SCHEMA_IDS
+    }
+
+    /// Whether the cluster has level 11 of `millrace.records.version`. Until then, a node must write and send only
+    /// what release 0.5.0 reads, so that the node can go back without a conversion. Once true, it stays true.
+    pub fn is_release_0_6_finalized(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= RELEASE_0_6
     }
 
     /// The highest level of records below [`SHARED_STATES`] that the cluster has used.

@@ -7,8 +7,8 @@
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
 //! once its first voters and a broker have registered, and no older node has. So the first use
 //! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then. [`VERIFIED_REPLICAS`],
-//! [`EPOCH_JUMPS`], [`STORE_OWNERS`] and [`NUMBERED_ERASURES`] are raised in the same two ways. So is
-//! [`SCHEMA_REGISTRY`], which its first use also raises from the level below.
+//! [`EPOCH_JUMPS`], [`STORE_OWNERS`], [`NUMBERED_ERASURES`] and [`RELEASE_0_6`] are raised in the same two
+//! ways. So is [`SCHEMA_REGISTRY`], which its first use also raises from the level below.
 
 use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
@@ -16,7 +16,7 @@ use millrace_model::{BrokerId, ErrorCode, release};
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
     EPOCH_JUMPS, FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, NUMBERED_ERASURES,
-    RECORDS_FEATURE, RECORDS_IN_USE, SCHEMA_REGISTRY, SECURITY_RECORDS, SHARED_STATES,
+    RECORDS_FEATURE, RECORDS_IN_USE, RELEASE_0_6, SCHEMA_REGISTRY, SECURITY_RECORDS, SHARED_STATES,
     STORE_OWNERS, TIERS_AND_ERASURE, VERIFIED_REPLICAS, VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
@@ -116,7 +116,8 @@ fn records_of(level: i16) -> &'static str {
         EPOCH_JUMPS => "jumps of leader epochs",
         STORE_OWNERS => "owners of stores",
         SCHEMA_REGISTRY => "schemas",
-        _ => "numbered erasures",
+        NUMBERED_ERASURES => "numbered erasures",
+        _ => "the data formats of release 0.6.0",
     }
 }
 
@@ -196,6 +197,7 @@ impl Draft {
         let has_broker = self.image.brokers().next().is_some();
         let all_can_read = |level: &i16| check_readers(&self.image, voters, *level).is_ok();
         let levels = [
+            RELEASE_0_6,
             NUMBERED_ERASURES,
             SCHEMA_REGISTRY,
             STORE_OWNERS,
