@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_host::gssapi::{self, Initiator};
 use millrace_host::tls::{Lookup, Tls};
-use millrace_host::{Host, disk};
+use millrace_host::{Host, disk, text};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_security::{
     ADMIN_NODE, ClientCredential, JaasEntry, JaasFile, Mechanism, SettingError,
@@ -208,7 +208,7 @@ fn entry_in_file(
     mechanism: Mechanism,
 ) -> Result<Option<JaasEntry>, Box<dyn std::error::Error>> {
     let bytes = disk::read_file(&*host.disk, Path::new(path), MAX_PROPERTIES_FILE_BYTES)?;
-    Ok(JaasFile::parse(str::from_utf8(&bytes)?)?.client_entry(mechanism.login_module())?)
+    Ok(JaasFile::parse(&text::decode(&bytes)?)?.client_entry(mechanism.login_module())?)
 }
 
 fn invalid(place: &str, problem: impl Display) -> SettingError {

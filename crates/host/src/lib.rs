@@ -5,6 +5,7 @@
 //! knows neither partitions nor brokers. [`properties`] and [`providers`] read settings before there
 //! is a host. [`tls`] encrypts streams, [`mod@http`] asks and serves HTTP, and [`gssapi`] logs in with
 //! Kerberos. [`encryption`] has the keys of encryption at rest, and [`frame`] checks stored records.
+//! [`text`] decodes text files.
 
 mod active_clock;
 mod backoff;
@@ -29,6 +30,7 @@ pub mod providers;
 mod random;
 mod second_clock;
 pub mod task;
+pub mod text;
 mod time;
 pub mod tls;
 mod token_bucket;

@@ -1,12 +1,9 @@
 //! Java's properties files: the syntax of server.properties, of the files that Kafka's commands take,
 //! and of `meta.properties`.
 //!
-//! [`parse`] reads the syntax of `java.util.Properties.load`. Java takes every file for ISO-8859-1;
-//! here the encoding is found out, because people save UTF-8 and Windows saves UTF-16:
-//!
-//! - a byte-order mark decides; UTF-16 is also known by the zero bytes of its first character;
-//! - a file that is valid UTF-8 is UTF-8, and any other file is ISO-8859-1, as in Java's
-//!   `PropertyResourceBundle`.
+//! [`parse`] reads the syntax of `java.util.Properties.load`. Java reads every file as ISO-8859-1.
+//! People save UTF-8 and Windows saves UTF-16, so here a file is decoded by [`text::decode`], and is
+//! ISO-8859-1 only if it is not valid UTF-8, as in Java's `PropertyResourceBundle`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::str::Chars;
 
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
+
+use crate::text::{self, TextError, TextProblem};
 
 /// Names with their values.
 pub type Properties = BTreeMap<String, String>;
@@ -64,14 +63,6 @@ pub struct PropertiesError {
 
 const BROKEN_ESCAPE: &str = "\\u must be followed by four hexadecimal digits; a backslash that \
                              stands for itself is written twice";
-const NOT_UTF_8: &str = "the file begins with a UTF-8 byte order mark, but this line is not \
-     UTF-8; save the file as UTF-8";
-const NOT_UTF_16: &str = "the file is saved as UTF-16, and is cut off or damaged here; save it as \
-                          UTF-8";
-const UTF_32: &str = "the file is saved as UTF-32; save it as UTF-8";
-const ZERO_BYTE: &str = "there is a zero byte; the file is damaged, or no text";
-const UNKNOWN_ENCODING: &str = "the file is neither UTF-8 nor ISO-8859-1 (it may be Windows-1252, or \
-                                have lines of both); save it as UTF-8";
 
 /// Reads the file at `path`, which may also be a pipe such as `/dev/stdin`. Waits for the disk.
 pub fn read_file(path: &Path) -> Result<Properties, PropertiesFileError> {
@@ -108,16 +99,10 @@ fn by_name(entries: Vec<Entry>) -> Properties {
 }
 
 fn entries(bytes: &[u8]) -> Result<Vec<Entry>, PropertiesError> {
-    let (text, is_latin_1) = decode(bytes)?;
+    let text = decode(bytes)?;
     let mut entries = Vec::new();
     let mut lines = LogicalLines { characters: text.chars().peekable(), line: 1 };
     while let Some((line, text)) = lines.next_line() {
-        if text.contains('\0') {
-            return Err(PropertiesError { line, reason: ZERO_BYTE });
-        }
-        if is_latin_1 && has_other_encoding(&text) {
-            return Err(PropertiesError { line, reason: UNKNOWN_ENCODING });
-        }
         let (name, value) = split(&text);
         let broken_escape = PropertiesError { line, reason: BROKEN_ESCAPE };
         let name = unescape(name).ok_or_else(|| broken_escape.clone())?;
@@ -126,56 +111,17 @@ fn entries(bytes: &[u8]) -> Result<Vec<Entry>, PropertiesError> {
     Ok(entries)
 }
 
-/// The text, and whether it was taken for ISO-8859-1.
-fn decode(bytes: &[u8]) -> Result<(String, bool), PropertiesError> {
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            Err(PropertiesError { line: 1, reason: UTF_32 })
+fn decode(bytes: &[u8]) -> Result<String, PropertiesError> {
+    match text::decode(bytes) {
+        Ok(text) => Ok(text),
+        // In ISO-8859-1, a byte-order mark would become a part of the first name.
+        Err(TextError { problem: TextProblem::NotUtf8, .. })
+            if !bytes.starts_with("\u{feff}".as_bytes()) =>
+        {
+            Ok(bytes.iter().copied().map(char::from).collect())
         }
-        [0xef, 0xbb, 0xbf, rest @ ..] => match std::str::from_utf8(rest) {
-            Ok(text) => Ok((text.to_owned(), false)),
-            Err(error) => {
-                let before = rest[..error.valid_up_to()].iter();
-                let line = before.filter(|byte| **byte == b'\n').count() + 1;
-                Err(PropertiesError { line, reason: NOT_UTF_8 })
-            }
-        },
-        [0xff, 0xfe, rest @ ..] => decode_utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf_16(rest, u16::from_be_bytes),
-        [first, 0, ..] if *first != 0 => decode_utf_16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => decode_utf_16(bytes, u16::from_be_bytes),
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => Ok((text.to_owned(), false)),
-            Err(_) => Ok((bytes.iter().copied().map(char::from).collect(), true)),
-        },
+        Err(TextError { line, problem }) => Err(PropertiesError { line, reason: problem.reason() }),
     }
-}
-
-/// Whether a text that was taken for ISO-8859-1 has control characters, which are quotes and dashes in
-/// Windows-1252, or pairs that are one character in UTF-8.
-fn has_other_encoding(text: &str) -> bool {
-    let mut previous = ' ';
-    text.chars().any(|character| {
-        let begins_utf_8 = ('\u{c2}'..'\u{e0}').contains(&previous);
-        previous = character;
-        let last = if begins_utf_8 { '\u{c0}' } else { '\u{a0}' };
-        ('\u{80}'..last).contains(&character)
-    })
-}
-
-fn decode_utf_16(
-    bytes: &[u8],
-    unit: fn([u8; 2]) -> u16,
-) -> Result<(String, bool), PropertiesError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(pairs.len());
-    let mut decoded = char::decode_utf16(pairs.iter().copied().map(unit));
-    let is_whole = decoded.all(|character| character.map(|c| text.push(c)).is_ok());
-    if is_whole && rest.is_empty() {
-        return Ok((text, false));
-    }
-    let line = text.matches('\n').count() + 1;
-    Err(PropertiesError { line, reason: NOT_UTF_16 })
 }
 
 /// Lines without comments, with continued lines joined (`Properties.LineReader`).
@@ -367,22 +313,23 @@ mod tests {
         check(&[b"\xff\xfe", little.as_slice()].concat(), &expected);
         check(&[b"\xfe\xff", big.as_slice()].concat(), &expected);
         check("\u{feff}a=é 😀\r\n\u{feff}# joined\n\u{feff}b=2".as_bytes(), &expected);
-        check(&little, &expected);
-        check(&big, &expected);
         check(b"a=\xe9\n", &[("a", "é")]);
         check(b"# don\x92t change\na=\xe9\n", &[("a", "é")]);
+        check(b"a=\x93", &[("a", "\u{93}")]);
     }
 
     #[test]
     fn what_cannot_be_read_is_told_with_its_line() {
         assert_eq!(refusal(b"x=1\\\n2\na=\\u12"), format!("line 3: {BROKEN_ESCAPE}"));
         assert_eq!(refusal(b"a=\\uzzzz"), format!("line 1: {BROKEN_ESCAPE}"));
-        assert_eq!(refusal(b"a=1\npassword=\x93x\x94"), format!("line 2: {UNKNOWN_ENCODING}"));
-        assert_eq!(refusal(b"a=Z\xc3\xbcrich\nb=\xe9"), format!("line 1: {UNKNOWN_ENCODING}"));
-        assert_eq!(refusal(b"a=1\nb=\0\0"), format!("line 2: {ZERO_BYTE}"));
-        assert_eq!(refusal(b"\xef\xbb\xbfa=1\nb=\xe9"), format!("line 2: {NOT_UTF_8}"));
-        assert_eq!(refusal(b"\xff\xfea\0=\0\n\0b"), format!("line 2: {NOT_UTF_16}"));
-        assert_eq!(refusal(b"\xff\xfe\0\0a\0\0\0"), format!("line 1: {UTF_32}"));
+        let cases: [(&[u8], usize, TextProblem); 3] = [
+            (b"a\0=\0\xe9\0", 1, TextProblem::ZeroCharacter),
+            (b"\xef\xbb\xbfa=1\nb=\xe9", 2, TextProblem::NotUtf8),
+            (b"\xff\xfea\0=\0\n\0b", 2, TextProblem::DamagedUtf16),
+        ];
+        for (bytes, line, problem) in cases {
+            assert_eq!(refusal(bytes), TextError { line, problem }.to_string());
+        }
     }
 
     #[test]

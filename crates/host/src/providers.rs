@@ -220,10 +220,8 @@ impl<'a> Provider<'a> {
                     return Err(format!("{key} is not the name of a file"));
                 }
                 let path = directory.join(key);
-                let cannot = |why: String| format!("cannot read {}: {why}", path.display());
-                let bytes = properties::read_bytes(&path, MAX_PROPERTIES_FILE_BYTES);
-                let bytes = bytes.map_err(|error| cannot(error.to_string()))?;
-                String::from_utf8(bytes).map_err(|_| cannot("it is not UTF-8".to_owned()))
+                crate::text::read(&path, MAX_PROPERTIES_FILE_BYTES)
+                    .map_err(|error| format!("cannot read {}: {error}", path.display()))
             }
             Provider::Kubernetes(objects) => objects.value(path, key),
             Provider::Environment { .. } if !path.is_empty() => {

@@ -122,7 +122,8 @@ mod tests {
         ["plain", "a,b", "say \"hi\"", "two\nlines", "semi;colon", " blanks and ü "];
 
     fn parse(bytes: &[u8], only_group: Option<&str>) -> Result<BTreeMap<String, Plan>, String> {
-        super::parse(&text_file::decode(bytes)?, only_group)
+        let text = millrace_host::text::decode(bytes).map_err(|error| error.to_string())?;
+        super::parse(&text, only_group)
     }
 
     fn plans() -> BTreeMap<String, Plan> {

@@ -11,7 +11,7 @@ use millrace_command_support::failure::Failure;
 use millrace_command_support::properties::GivenProperties;
 use millrace_config::{Config, Endpoint, Key, SecurityProtocol, broker, key};
 use millrace_host::tls::Certificate;
-use millrace_host::{gssapi, properties};
+use millrace_host::{gssapi, properties, text};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_model::{Principal, Secret};
 use millrace_security::{
@@ -70,8 +70,8 @@ impl Subject {
             return Ok(Subject::Certificate(chain));
         }
         if let Some(path) = &args.token {
-            let text = String::from_utf8_lossy(&read(path)?).into_owned();
-            return Ok(Subject::Token(text.trim_start_matches('\u{feff}').trim().into()));
+            let token = text::decode(&read(path)?).map_err(|why| unreadable(path, why))?;
+            return Ok(Subject::Token(token.trim().into()));
         }
         let mut properties = GivenProperties::read(args.client.as_ref())?;
         let mut of_administrator = GivenProperties::read(administrator.command_config.as_ref())?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::tls::{Lookup, Tls};
-use millrace_host::{Backoff, Clock, Host, disk};
+use millrace_host::{Backoff, Clock, Host, disk, text};
 use millrace_model::{Secret, Timestamp};
 use millrace_security::{
     ClientCredential, ClientGrant, JaasEntry, SettingError, bearer_extensions, unverified_identity,
@@ -72,7 +72,7 @@ impl TokenSource {
                 let path = path.clone();
                 let read = move || -> Result<Secret, Problem> {
                     let bytes = disk::read_file(&*disk, &path, MAX_ANSWER_BYTES as u64)?;
-                    Ok(str::from_utf8(&bytes)?.trim_start_matches('\u{feff}').trim().into())
+                    Ok(text::decode(&bytes)?.trim().into())
                 };
                 self.host.tasks.blocking(read).await
             }

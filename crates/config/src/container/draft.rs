@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_host::{Host, properties};
+use millrace_host::{Host, text};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 
 use crate::table::{Scope, property};
@@ -140,7 +140,7 @@ impl Draft<'_> {
         self.host.disk.exists(&self.path(path))
     }
 
-    /// The text of the file that `setting` names, without a byte-order mark and final line ends.
+    /// The text of the file that `setting` names, without final line ends.
     pub fn read(&self, setting: &str, path: &str) -> Result<String, ConfigError> {
         let cannot = |why: String| {
             ConfigError(format!(
@@ -148,9 +148,8 @@ impl Draft<'_> {
                  container's user may read."
             ))
         };
-        let bytes = properties::read_bytes(&self.path(path), MAX_PROPERTIES_FILE_BYTES)
+        let text = text::read(&self.path(path), MAX_PROPERTIES_FILE_BYTES)
             .map_err(|error| cannot(error.to_string()))?;
-        let text = str::from_utf8(&bytes).map_err(|error| cannot(error.to_string()))?;
-        Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
     }
 }

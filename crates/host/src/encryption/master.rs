@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::{KeyError, KeySource};
 use crate::keys::{Key, UnsealError, checksum};
-use crate::{Disk, Random, RwLock};
+use crate::{Disk, Random, RwLock, text};
 
 /// Longest id of a master key.
 const MAX_ID_BYTES: usize = 64;
@@ -140,12 +140,14 @@ fn is_id(id: &str) -> bool {
     (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(is_allowed)
 }
 
-fn parse_lines(text: &[u8]) -> Result<KeyList, KeyError> {
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+fn parse_lines(bytes: &[u8]) -> Result<KeyList, KeyError> {
+    // A comment in another encoding must not keep a node from its data.
+    let decoded = text::decode_with_replacements(bytes);
+    let text = Zeroizing::new(decoded.map_err(|error| KeyError(error.to_string()))?.0);
     let mut keys = KeyList::new();
-    for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
+    for (line, number) in text::lines(&text).zip(1..) {
         let line = line.trim_ascii();
-        if line.is_empty() || line.starts_with(b"#") {
+        if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let wrong = |why: &str| KeyError(format!("line {number} {why}"));
@@ -161,9 +163,9 @@ fn parse_lines(text: &[u8]) -> Result<KeyList, KeyError> {
     Ok(keys)
 }
 
-fn parse_line(line: &[u8]) -> Result<(&str, Key), &'static str> {
+fn parse_line(line: &str) -> Result<(&str, Key), &'static str> {
     // Without its padding, a key that lacks an id has no `=`.
-    let line = str::from_utf8(line).unwrap_or_default().trim_end_matches('=');
+    let line = line.trim_end_matches('=');
     let (id, encoded) = line.split_once('=').ok_or("is not ID=BASE64; write it so, in UTF-8")?;
     if !is_id(id.trim()) {
         return Err("has no valid id; use up to 64 letters, digits, '.', '_' and '-'");

@@ -33,6 +33,12 @@ fn a_file_from_any_editor_is_understood() {
     let unpadded = TWO.trim_end_matches('=');
     let text = format!("\u{feff}# ours\r\n\r\n  one = {ONE} \t\r\n2026.b_c-d={unpadded}");
     assert_eq!(parse(&text).unwrap().ids(), ["one", "2026.b_c-d"]);
+    let keys = parse(&text).unwrap();
+    let utf_16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let latin_1 = [b"# J\xfcrgen\n", &text.as_bytes()[3..]].concat();
+    for saved in [utf_16, latin_1, text.replace("\r\n", "\r").into_bytes()] {
+        assert!(!keys.replace(&saved).unwrap(), "the keys are the same");
+    }
 }
 
 #[test]

@@ -19,9 +19,9 @@ use serde_json::Value;
 
 use crate::disk::RealDisk;
 use crate::http::HttpClient;
-use crate::properties::{self, Properties};
+use crate::properties::Properties;
 use crate::tls::Tls;
-use crate::{Host, Tasks};
+use crate::{Host, Tasks, text};
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
@@ -139,9 +139,9 @@ fn get(url: &str, tls: Tls, token: &str) -> Result<Bytes, String> {
 }
 
 fn read_line(path: &Path) -> Result<String, String> {
-    let bytes = properties::read_bytes(path, MAX_PROPERTIES_FILE_BYTES)
+    let line = text::read(path, MAX_PROPERTIES_FILE_BYTES)
         .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+    Ok(line.trim().to_owned())
 }
 
 /// Whether `text` has only the characters of an object's name, none of which changes a URL's path.

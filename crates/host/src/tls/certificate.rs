@@ -39,8 +39,12 @@ impl Certificate {
     /// # Errors
     /// If there is none, or one is malformed.
     pub fn read_all(pem_or_der: &[u8]) -> Result<Vec<Certificate>, TlsError> {
+        let not_der = match Certificate::from_der(pem_or_der) {
+            Ok(certificate) => return Ok(vec![certificate]),
+            Err(error) => error,
+        };
         match pem::certificates(pem_or_der)?.as_slice() {
-            [] => Ok(vec![Certificate::from_der(pem_or_der)?]),
+            [] => Err(not_der),
             chain => chain.iter().map(|der| Certificate::from_der(der)).collect(),
         }
     }

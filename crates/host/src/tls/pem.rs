@@ -7,12 +7,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
 use super::error::{TlsError, refuse};
+use crate::text::decode_with_replacements;
 
 const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
 
 /// All certificates, in their order.
 pub(super) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = text(content);
+    let text = text(content)?;
     let sections = sections(&text)?.into_iter().filter(|(label, _)| *label == "CERTIFICATE");
     sections.map(|(_, body)| Ok(decode(body)?.into())).collect()
 }
@@ -22,7 +23,7 @@ pub(super) fn key(
     content: &[u8],
     password: Option<&str>,
 ) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let text = text(content);
+    let text = text(content)?;
     let mut sections = sections(&text)?;
     sections.retain(|(label, _)| label.ends_with("PRIVATE KEY"));
     let [(label, body)] = sections[..] else {
@@ -45,8 +46,12 @@ pub(super) fn key(
     }
 }
 
-fn text(content: &[u8]) -> Zeroizing<String> {
-    Zeroizing::new(String::from_utf8_lossy(content).into_owned())
+/// As in Kafka, the comments between sections may have any encoding.
+fn text(content: &[u8]) -> Result<Zeroizing<String>, TlsError> {
+    let decoded = decode_with_replacements(content);
+    decoded
+        .map(|(text, _)| Zeroizing::new(text))
+        .or_else(|why| refuse(format!("it is not PEM: {why}")))
 }
 
 /// The label and the body of each section. Text between sections is a comment.

@@ -26,7 +26,6 @@ pub(super) struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Parser<'a> {
-        let text = text.trim_start_matches('\u{feff}');
         Parser { text, rest: skip_blank(text), false_space: None }
     }
 

@@ -90,7 +90,6 @@ impl KeySet {
 }
 
 fn listed_keys(json: &[u8]) -> Result<Vec<Value>, SettingError> {
-    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let set: Value = serde_json::from_slice(json)
         .map_err(|error| SettingError(format!("the key set is not JSON: {error}")))?;
     let listed = set["keys"].as_array().cloned();

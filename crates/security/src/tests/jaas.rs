@@ -46,7 +46,8 @@ fn mistakes_and_other_modules_are_refused_without_a_value() {
 
 #[test]
 fn a_listener_takes_its_own_section_or_the_general_one() {
-    let text = "\u{feff}// users\r\nKafkaServer {\r\n SCRAM required a=1;\r\n PLAIN required a=2;\r\n};\r\n\
+    let text =
+        "// users\r\nKafkaServer {\r\n SCRAM required a=1;\r\n PLAIN required a=2;\r\n};\r\n\
                 own.KafkaServer { PLAIN required a=3; }; KafkaClient { PLAIN required a=4; };
                 Client { org.apache.zookeeper.server.auth.DigestLoginModule required; };
                 foreign.KafkaServer { PLAIN required; my.Module optional; };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use millrace_config::{ConfigError, Key, Settings, broker, key};
-use millrace_host::{gssapi, properties};
+use millrace_host::{gssapi, text};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_security::{JaasEntry, JaasFile, Mechanism};
 
@@ -63,7 +63,6 @@ fn in_file(
     listener: &str,
     mechanism: Mechanism,
 ) -> Result<Option<JaasEntry>, Box<dyn std::error::Error>> {
-    let bytes = properties::read_bytes(Path::new(path), MAX_PROPERTIES_FILE_BYTES)?;
-    let file = JaasFile::parse(str::from_utf8(&bytes)?)?;
+    let file = JaasFile::parse(&text::read(Path::new(path), MAX_PROPERTIES_FILE_BYTES)?)?;
     Ok(file.server_entry(listener, mechanism.login_module())?)
 }

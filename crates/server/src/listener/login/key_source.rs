@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_config::{ConfigError, Settings, broker, millis_or_zero};
 use millrace_host::http::HttpClient;
 use millrace_host::tls::Tls;
-use millrace_host::{Backoff, Host, RwLock, disk, log_limited};
+use millrace_host::{Backoff, Host, RwLock, disk, log_limited, text};
 use millrace_model::limits::{JWKS_ANSWER_TIMEOUT, MAX_JWKS_ANSWER_BYTES};
 use millrace_security::{KeySet, Mechanism, lacks_key};
 use tokio::time::{Instant, sleep};
@@ -156,7 +156,7 @@ impl KeySource {
             }
         };
         let parse = if self.keys().is_empty() { KeySet::parse } else { KeySet::parse_renewed };
-        let keys = parse(&json)?;
+        let keys = parse(text::decode(&json)?.as_bytes())?;
         if keys.is_empty() {
             let property = &self.property;
             log_limited!(
