@@ -6,7 +6,9 @@
 //! Format 4 has dormant replicas in a replica table.
 //! Format 5 has a tier, an erasure and encrypted files.
 //! Format 19 has the hidden markers of 0.4.0, and a claim to its store.
+//! Format 20 has manifests. Its second sample is not encrypted, and has records that a crash left only in the journal.
 
+mod journaled;
 mod tiered;
 
 use std::fmt::Write;
@@ -38,7 +40,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// How many samples are opened together. Their clients mostly wait.
-const AT_ONCE: usize = 5;
+const AT_ONCE: usize = 4;
 const GROUP: &str = "readers";
 
 /// The topic that transactions write to.
@@ -88,9 +90,26 @@ fn options(format: u32) -> Options {
         .with("super.users", "User:ANONYMOUS")
 }
 
-fn format_of(archive: &Path) -> u32 {
-    let number = archive.file_name().and_then(|name| name.to_str()?.strip_suffix(".tar.gz"));
-    number.and_then(|number| number.parse().ok()).expect("an archive is named NUMBER.tar.gz")
+/// What an archive holds, as its name tells: `NUMBER.tar.gz` or `NUMBER-crashed.tar.gz`.
+#[derive(Clone, Copy)]
+struct Sample {
+    format: u32,
+    is_crashed: bool,
+}
+
+impl Sample {
+    fn of(archive: &Path) -> Sample {
+        let name = archive.file_name().and_then(|name| name.to_str()?.strip_suffix(".tar.gz"));
+        let name = name.expect("an archive ends with .tar.gz");
+        let number = name.trim_end_matches("-crashed");
+        let format = number.parse().expect("the name of an archive begins with its format");
+        Sample { format, is_crashed: number != name }
+    }
+
+    /// A sample with a tier is also encrypted, and an encrypted directory has no journal.
+    fn has_tier(self) -> bool {
+        self.format >= 5 && !self.is_crashed
+    }
 }
 
 #[test]
@@ -117,7 +136,8 @@ fn data_of_released_versions_opened() {
 }
 
 fn open(archive: &Path) {
-    let format = format_of(archive);
+    let sample = Sample::of(archive);
+    let format = sample.format;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut unpack = Command::new("tar");
     unpack.arg("-xzf").arg(archive).arg("-C").arg(folder.path());
@@ -126,8 +146,11 @@ fn open(archive: &Path) {
         fs::read_to_string(folder.path().join("expected")).expect("it is in the archive");
     // What was compacted then is compared record by record.
     let mut options = options(format).with("log.cleaner.enable", "false");
-    if format >= 5 {
+    if sample.has_tier() {
         options = tiered::with_key(tiered::with_store(options, folder.path()), folder.path());
+    }
+    if sample.is_crashed {
+        journaled::expect_only_in_journal(&folder.path().join("data"));
     }
     options.data.insert(1, folder.path().join("data"));
     let cluster_id = expected.lines().next().unwrap_or_default().trim_start_matches("cluster ");
@@ -135,14 +158,14 @@ fn open(archive: &Path) {
     // The second start opens what this version has written.
     for start in ["first", "second"] {
         cluster.restart(1);
-        let found = describe(&cluster, format);
+        let found = describe(&cluster, sample);
         assert_eq!(found, expected, "{}, {start} start", archive.display());
         cluster.stop(1);
         stored::expect_whole_logs(&cluster, 1);
     }
     cluster.restart(1);
     produce(&cluster, "plain", "none", 0..20);
-    let found = describe(&cluster, format);
+    let found = describe(&cluster, sample);
     assert!(found.lines().count() > expected.lines().count(), "new records follow the old ones");
     if format >= 2 {
         write_transactions(&cluster, 30);
@@ -151,11 +174,15 @@ fn open(archive: &Path) {
 
 /// Writes a data directory and packs it, with what must be found in it.
 fn write(archive: &Path) {
-    let format = format_of(archive);
+    let sample = Sample::of(archive);
+    let format = sample.format;
     let options = options(format).with("log.cleaner.backoff.ms", "100");
     let beside = tempfile::tempdir().expect("a temporary folder");
-    let options = if format >= 5 { tiered::with_store(options, beside.path()) } else { options };
-    let mut cluster = Cluster::start(&options.with("millrace.replica.idle.ms", "500"));
+    let options =
+        if sample.has_tier() { tiered::with_store(options, beside.path()) } else { options };
+    // A replica syncs its segments when it becomes dormant, and then no longer needs the journal.
+    let idle_ms = if sample.is_crashed { "600000" } else { "500" };
+    let mut cluster = Cluster::start(&options.with("millrace.replica.idle.ms", idle_ms));
     for (name, partitions, codec, configs) in TOPICS {
         let mut configs = configs.to_vec();
         configs.push(("retention.ms", "-1"));
@@ -199,19 +226,25 @@ fn write(archive: &Path) {
         cluster.wait_in_sync(LEDGER, MINUTE);
         write_transactions(&cluster, 10);
     }
-    if format >= 5 {
+    if sample.has_tier() {
         tiered::write(&mut cluster, beside.path());
     }
-    let expected = describe(&cluster, format);
-    if format >= 4 {
-        wait_for_rows(&cluster);
+    let unsynced = sample.is_crashed.then(|| journaled::write(&cluster));
+    let expected = describe(&cluster, sample);
+    if let Some(unsynced) = unsynced {
+        cluster.kill(1);
+        unsynced.lose();
+    } else {
+        if format >= 4 {
+            wait_for_rows(&cluster);
+        }
+        cluster.stop(1);
     }
-    cluster.stop(1);
     let folder = cluster.node(1).data().parent().expect("it is below the node's").to_owned();
     fs::write(folder.join("expected"), expected).expect("the folder is ours");
     let mut pack = Command::new("tar");
     pack.arg("-czf").arg(archive).arg("-C").arg(&folder).args(["data", "expected"]);
-    if format >= 5 {
+    if sample.has_tier() {
         pack.arg("-C").arg(beside.path()).args(tiered::FILES);
     }
     assert!(output_within(pack, MINUTE).status.success(), "cannot write {}", archive.display());
@@ -381,7 +414,7 @@ fn consumer(cluster: &Cluster) -> BaseConsumer {
 }
 
 /// All that clients can find in the cluster, as text.
-fn describe(cluster: &Cluster, format: u32) -> String {
+fn describe(cluster: &Cluster, sample: Sample) -> String {
     let admin = cluster.admin();
     let metadata = admin.ask(&MetadataRequest::default().with_topics(None), 12);
     let metadata = metadata.expect("the broker answers");
@@ -409,12 +442,15 @@ fn describe(cluster: &Cluster, format: u32) -> String {
         let partition = element.partition();
         let _ = writeln!(text, "committed {topic}-{partition} {:?}", element.offset());
     }
-    if format >= 2 {
+    if sample.is_crashed {
+        text += &journaled::describe(cluster);
+    }
+    if sample.format >= 2 {
         text += &describe_security(cluster);
         text += &records(cluster, LEDGER, 1);
         let _ = writeln!(text, "committed {LEDGER}-0 {:?}", ledger_offset(cluster));
     }
-    if format >= 5 {
+    if sample.has_tier() {
         text += &tiered::describe(cluster);
     }
     text

@@ -4,7 +4,7 @@
 //! Until a new feature is used, each broker can go back to the older version. So all of them do,
 //! after the new version has written to their disks and its features were finalized once. An older
 //! version that lacks at most share groups and streams groups has only these to refuse.
-//! A broker goes back after `millrace storage export`. No change of version may copy a log.
+//! A broker goes back to a version before 0.5.0 after `millrace storage export`. No change of version may copy a log.
 //!
 //! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
 //! to each. They must all be in sync after each restart, and the records must be there at the end.
@@ -227,7 +227,7 @@ impl Upgrade {
     /// Shared states, dormant replicas and verified replicas begin under load, on logs that the older
     /// version wrote.
     fn allow_large_clusters(&mut self) {
-        self.expect_success("features upgrade --feature millrace.records.version=10");
+        self.expect_success("features upgrade --feature millrace.records.version=11");
         for broker in self.run.cluster.ids() {
             self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
             self.replace(broker, &self.new.clone());

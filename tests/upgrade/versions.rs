@@ -39,12 +39,15 @@ impl FirstSegments {
     }
 }
 
-/// Gives a stopped node the binary of `system`. An older version needs an export of the new version's files.
+/// Gives a stopped node the binary of `system`. A version before 0.5.0 needs an export of the new version's files.
 pub fn set_version(cluster: &mut Cluster, id: NodeId, system: &System) {
     let new = System::from_environment();
     let has_new_files = cluster.node(id).data().join("millrace.replicas").exists();
+    // The export came with format 20, so a version that has the command reads that format.
+    let help = output_within(command(system, &["storage", "--help"]), MINUTE);
+    let reads_new_files = String::from_utf8_lossy(&help.stdout).contains("export");
     cluster.node_mut(id).set_system(system.clone());
-    if !has_new_files || binary(system) == binary(&new) {
+    if !has_new_files || reads_new_files {
         return;
     }
     // Versions before 0.3.0 do not read the file that makes later ones refuse. They lack this command too.
