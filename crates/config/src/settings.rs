@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
-use millrace_model::{BrokerId, set_of};
+use millrace_model::{BrokerId, SafetySetting, set_of};
 
 use crate::deletion_defaults;
 use crate::key::{FitsIn, Key};
@@ -114,9 +114,29 @@ impl Settings {
         }
     }
 
-    /// The defaults of this node's start by which it deletes records. A broker registers them, since they hold only
-    /// as far as those of a second broker agree.
-    pub fn deletion_defaults(&self) -> Properties {
+    /// The values of this node's start that a broker registers, because they hold only as far as those of a second
+    /// broker agree. A safety setting that was not given has an empty value.
+    pub fn file_defaults(&self) -> Properties {
+        let mut defaults = self.deletion_defaults();
+        for setting in SafetySetting::ALL {
+            let value = self.file_value(setting).unwrap_or_default();
+            defaults.insert(setting.name().to_owned(), value.to_owned());
+        }
+        defaults
+    }
+
+    /// The value that this node's start asks for. Kafka's flush after every message means fsync.
+    fn file_value(&self, setting: SafetySetting) -> Option<&str> {
+        let given = |name: &str| self.fixed.get(name).map(String::as_str);
+        let flushes_each_message = given(config_names::LOG_FLUSH_INTERVAL_MESSAGES) == Some("1");
+        if setting == SafetySetting::Durability && flushes_each_message {
+            return Some(setting.default_value());
+        }
+        given(setting.name())
+    }
+
+    /// The defaults of this node's start by which it deletes records.
+    pub(crate) fn deletion_defaults(&self) -> Properties {
         let file = self.with_dynamic(&NO_CONFIGS, &NO_CONFIGS);
         deletion_defaults::of_file(|name| file.value_by_name(name))
     }
@@ -152,7 +172,7 @@ impl Settings {
         self.at(Source::DynamicDefault, name).or(default)
     }
 
-    /// Warns about the values of server.properties in whose place the cluster has others.
+    /// Warns about the deletion defaults of server.properties in whose place the broker uses others.
     pub fn warn_about_overruled(&self) {
         for (name, own) in self.deletion_defaults() {
             let is_dynamic =
@@ -164,15 +184,26 @@ impl Settings {
                 );
             }
         }
-        for name in CLUSTER_WIDE {
-            let effective = self.cluster_value(name).unwrap_or_default();
-            if let Some(value) = self.fixed.get(name).filter(|value| *value != effective) {
-                tracing::warn!(
-                    "{name}={value} in this node's properties is ignored: the whole cluster uses \
-                     {effective}; change it with kafka-configs.sh --entity-type brokers \
-                     --entity-default"
-                );
-            }
+    }
+
+    /// Warns about the safety settings of server.properties that are without effect in the cluster of `image`.
+    pub fn warn_about_unused_safety_settings(&self, image: &Image) {
+        for setting in SafetySetting::ALL {
+            let name = setting.name();
+            let used = self.cluster_value(name).unwrap_or_default();
+            let Some(own) = self.fixed.get(name).filter(|own| *own != used) else { continue };
+            let remedy = if image.follows_files(setting) {
+                "the brokers' files decide, so give all brokers the same value".to_owned()
+            } else {
+                format!(
+                    "to change it, run: millrace configs --alter --broker-defaults --add-config \
+                     {name}={own}"
+                )
+            };
+            tracing::warn!(
+                "{name}={own} in this node's properties is without effect, because the whole \
+                 cluster uses {used}; {remedy}"
+            );
         }
     }
 

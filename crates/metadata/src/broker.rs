@@ -35,7 +35,8 @@ pub struct Broker {
     /// The name of the listener on which it serves other nodes. `None` if the broker, or the
     /// controller that registered it, runs a release without this field.
     pub node_listener: Option<String>,
-    /// The defaults in its properties by which it deletes records, by name. Empty under an older release.
+    /// The values of its properties file that need the agreement of a second broker, by name: the defaults by which
+    /// it deletes records, and its safety settings. A safety setting that the file does not name has an empty value.
     pub deletion_defaults: BTreeMap<String, String>,
     /// `broker.rack`.
     pub rack: Option<String>,

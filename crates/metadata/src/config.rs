@@ -4,12 +4,14 @@ use millrace_model::{BrokerId, Durability, Planted, TopicName};
 
 /// Names of the settings that decisions look at.
 pub mod names {
+    use millrace_model::SafetySetting;
+
     /// How many in-sync replicas an acks=all write needs.
-    pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+    pub const MIN_INSYNC_REPLICAS: &str = SafetySetting::MinInsyncReplicas.name();
     /// Whether a replica that may lack acknowledged records may lead.
-    pub const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
+    pub const UNCLEAN_LEADER_ELECTION: &str = SafetySetting::UncleanElection.name();
     /// What an acknowledgement means: `fsync` or `page-cache`.
-    pub const DURABILITY: &str = "millrace.durability";
+    pub const DURABILITY: &str = SafetySetting::Durability.name();
     /// Whether a topic has a tier.
     pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
     /// Whether a topic's tier may be disabled, which deletes it.

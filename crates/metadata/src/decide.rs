@@ -34,6 +34,7 @@ mod register_broker;
 mod register_controller;
 mod registry;
 mod releases;
+mod safety_settings;
 mod scram_users;
 mod security_limits;
 mod session;

@@ -15,13 +15,13 @@ mod states;
 mod tiers;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use millrace_model::{
-    BrokerEpoch, BrokerId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
+    BrokerEpoch, BrokerId, ImageVersion, PartitionId, ProducerId, SafetySetting, TopicId, TopicName,
 };
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
@@ -72,6 +72,8 @@ pub struct Image {
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
     /// What `configs` sets for all brokers. Every decision on a partition reads it.
     cluster_settings: ReplicationSettings,
+    /// The safety settings whose values come from properties files, because no operator has set them.
+    settings_from_files: BTreeSet<SafetySetting>,
     security: security::Security,
     tiers: tiers::Tiers,
     erasures: ErasureState,

@@ -9,8 +9,8 @@ mod wire;
 use std::sync::Arc;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, StoreOwner,
-    Tier, TierId, TopicId, TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, SafetySetting,
+    Secret, StoreOwner, Tier, TierId, TopicId, TopicName,
 };
 
 use crate::acl::Acl;
@@ -136,6 +136,14 @@ pub enum Record {
         /// The setting's name.
         name: String,
         /// The setting's value; `None` removes it.
+        value: Option<String>,
+    },
+    /// A safety setting of the cluster has this value, or none, because properties files say so. The setting follows
+    /// the brokers' files until a [`Record::Config`] changes it. Release 0.5.0 reads this record as a `Config`.
+    SettingFromFiles {
+        /// Which setting.
+        setting: SafetySetting,
+        /// The setting's value; `None` if no file has named one.
         value: Option<String>,
     },
     /// Producer ids below `next` are allocated.

@@ -19,6 +19,7 @@ mod number;
 mod planted;
 mod principal;
 pub mod release;
+mod safety_setting;
 mod schema_checks;
 mod secret;
 mod situation;
@@ -45,6 +46,7 @@ pub use number::{
 };
 pub use planted::Planted;
 pub use principal::Principal;
+pub use safety_setting::SafetySetting;
 pub use schema_checks::{SchemaChecks, SubjectStrategy};
 pub use secret::Secret;
 pub use situation::Situation;

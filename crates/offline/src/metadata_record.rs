@@ -130,6 +130,9 @@ fn fields(record: &Record) -> (&'static str, Value) {
                 "value": value.as_deref(),
             },
         ),
+        Record::SettingFromFiles { setting, value } => {
+            ("SettingFromFiles", object! {"name": setting.name(), "value": value.as_deref()})
+        }
         Record::ProducerIds { next, broker, broker_epoch } => {
             ("ProducerIds", of_broker(broker, broker_epoch, ("nextProducerId", next.get().into())))
         }

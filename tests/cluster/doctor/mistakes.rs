@@ -63,13 +63,22 @@ fn certificates(patient: &Patient, authority: &Authority, key_store: &Path) {
 fn settings(patient: &Patient) {
     for (entity, setting, check) in [
         ("--topic orders", "unclean.leader.election.enable=true", "unclean-election"),
-        ("--broker-defaults", "min.insync.replicas=1", "min-insync-replicas"),
         ("--topic orders", "millrace.durability=page-cache", "durability"),
         ("--topic orders", "leader.replication.throttled.replicas=0:1", "throttle"),
         ("--broker 2", "follower.replication.throttled.rate=1000", "throttle"),
     ] {
         patient.run(&format!("millrace configs $AT --alter {entity} --add-config {setting}"));
         patient.cure(check, entity);
+    }
+    // The brokers' files ask for 2, so this mistake has two findings. The command of either one cures both.
+    let checks = ["min-insync-replicas", "ignored-setting"];
+    for check in checks {
+        patient.run(
+            "millrace configs $AT --alter --broker-defaults --add-config min.insync.replicas=1",
+        );
+        patient.expect(2, &checks, "brokers 1, 2, 3 ask for 2");
+        patient.follow(&patient.find(check, "--broker-defaults"));
+        patient.expect_health();
     }
 }
 

@@ -61,8 +61,8 @@ impl Proposal<'_> {
                  override the node's properties"
             }
             Change::WholeCluster => {
-                "takes effect at once on all brokers; a node's properties count only when the \
-                 cluster is formed"
+                "takes effect at once on all brokers; after that, the nodes' properties no \
+                 longer count"
             }
         }
     }

@@ -69,6 +69,33 @@ fn one_command_finalizes_every_level_that_doctor_names() {
 }
 
 #[test]
+fn a_changed_file_changes_the_cluster_until_an_operator_sets_the_value() {
+    let mut node = Node::start("millrace.durability=page-cache");
+    let describe = format!("millrace configs {AT} --describe --broker-defaults");
+    let doctor = format!("millrace doctor {AT} --ignore disk-full,disk-slow,too-few-brokers");
+    let start = "exec millrace start server.properties";
+    node.check(&describe, 0, &["millrace.durability=page-cache"]);
+
+    restart(
+        &mut node,
+        &format!("printf '\\nmillrace.durability=fsync\\n' >> server.properties && {start}"),
+    );
+    node.check(&describe, 0, &["millrace.durability=fsync"]);
+    node.check(&doctor, 0, &["no problem found"]);
+
+    let change = "--alter --broker-defaults --add-config millrace.durability";
+    node.expect(&format!("millrace configs {AT} {change}=page-cache"));
+    restart(&mut node, start);
+    node.wait_logged("millrace.durability=fsync in this node's properties is without effect");
+    node.check(&describe, 0, &["millrace.durability=page-cache"]);
+    node.check(
+        &doctor,
+        2,
+        &["the properties of broker 1 ask for fsync", &format!("{change}=fsync")],
+    );
+}
+
+#[test]
 fn a_controller_is_announced_at_the_address_of_its_voter() {
     let port = ports::free();
     let voter = format!("controller.quorum.voters=1@localhost:{port}");

@@ -1,7 +1,9 @@
 //! The first records of a cluster.
 
+use millrace_model::SafetySetting;
+
 use super::{Decision, Refusal, all_or_nothing, check_cluster_id};
-use crate::config::{Resource, names};
+use crate::config::Resource;
 use crate::credential::ScramUser;
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -10,9 +12,9 @@ use crate::record::{Record, SecurityRecord};
 /// hold for all brokers from the start.
 ///
 /// `settings` should hold the first controller's replication properties (`min.insync.replicas`,
-/// `unclean.leader.election.enable`, `millrace.durability`). They become cluster settings, which no
-/// broker's file overrides. `min.insync.replicas` is always recorded, as 1 by default. If the
-/// cluster is already formed, nothing changes.
+/// `unclean.leader.election.enable`, `millrace.durability`). They become cluster settings, marked as
+/// coming from files, so the brokers' files can replace them. `min.insync.replicas` is always
+/// recorded, as 1 by default. If the cluster is already formed, nothing changes.
 ///
 /// `users` are those of `format --add-scram`. With any, only nodes that can read them may join.
 ///
@@ -32,8 +34,16 @@ pub fn bootstrap(
         for (name, level) in features.iter().filter(|(_, level)| *level > 0) {
             draft.push(Record::FeatureLevel { name: name.clone(), level: *level });
         }
-        draft.push(Record::setting(&Resource::cluster(), names::MIN_INSYNC_REPLICAS, "1"));
-        for (name, value) in settings {
+        for setting in SafetySetting::ALL {
+            let given = settings.iter().find(|(name, _)| name == setting.name());
+            let is_required = setting == SafetySetting::MinInsyncReplicas;
+            let default = is_required.then(|| setting.default_value().to_owned());
+            let value = given.map(|(_, value)| value.clone()).or(default);
+            draft.push(Record::SettingFromFiles { setting, value });
+        }
+        for (name, value) in
+            settings.iter().filter(|(name, _)| SafetySetting::named(name).is_none())
+        {
             draft.push(Record::setting(&Resource::cluster(), name, value));
         }
         for user in users {

@@ -105,6 +105,7 @@ pub fn register_broker(
             Some(known) => draft.amend(known, registration),
             None => draft.begin_incarnation(known, registration),
         }
+        draft.follow_broker_files();
         draft.finalize_if_new();
         Ok(draft.broker(registration.id).epoch)
     })

@@ -37,5 +37,6 @@ pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Ref
         change.without(id);
         change.distrusted = Some(id);
     });
+    draft.follow_broker_files();
     draft.finish(Ok(()))
 }

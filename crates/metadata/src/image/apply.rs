@@ -5,7 +5,9 @@ mod partitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, ImageVersion, PartitionId};
+use millrace_model::{
+    BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, ImageVersion, PartitionId, SafetySetting,
+};
 
 use super::{Image, Topic};
 use crate::broker::Broker;
@@ -151,6 +153,7 @@ impl Image {
             Record::StateChanges(changes) => self.change_states(changes)?,
             Record::ListChange { change, others } => self.change_listed(change, others)?,
             Record::Config { resource, name, value } => self.configure(resource, name, value),
+            Record::SettingFromFiles { setting, value } => self.take_from_files(*setting, value),
             Record::ProducerIds { next, .. } if *next <= self.next_producer_id => {
                 return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
@@ -266,7 +269,15 @@ impl Image {
         }
     }
 
+    fn take_from_files(&mut self, setting: SafetySetting, value: &Option<String>) {
+        self.configure(&Resource::cluster(), setting.name(), value);
+        self.settings_from_files.insert(setting);
+    }
+
     fn configure(&mut self, resource: &Resource, name: &str, value: &Option<String>) {
+        if *resource == Resource::cluster() {
+            self.settings_from_files.retain(|setting| setting.name() != name);
+        }
         let is_topic = resource.kind == ResourceKind::Topic;
         let mut configs = self.take_configs(resource).unwrap_or_default();
         match value {

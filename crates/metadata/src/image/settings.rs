@@ -2,7 +2,7 @@
 //!
 //! A topic's value counts, or else the cluster's. A single broker's value never counts (REPL-12).
 
-use millrace_model::{Durability, TopicName};
+use millrace_model::{Durability, SafetySetting, TopicName};
 
 use super::Image;
 use crate::config::{ReplicationSettings, Resource, names};
@@ -35,6 +35,17 @@ impl Image {
     /// Records that were acknowledged earlier may be less durable: see [`SharedState::durability`].
     pub fn configured_durability(&self, topic: &TopicName) -> Durability {
         self.topic_settings(topic).durability()
+    }
+
+    /// Whether the brokers' properties files decide the cluster's value of `setting`. That is so until an operator
+    /// sets the value, and only in a cluster that was formed by release 0.6.0 or later.
+    pub fn follows_files(&self, setting: SafetySetting) -> bool {
+        self.settings_from_files.contains(&setting)
+    }
+
+    /// The cluster's value of `setting`, if one is stored.
+    pub(crate) fn stored_value(&self, setting: SafetySetting) -> Option<&str> {
+        self.configs_of(&Resource::cluster())?.get(setting.name()).map(String::as_str)
     }
 
     /// The settings that hold for a partition of this image.

@@ -88,12 +88,17 @@ impl Image {
         let settings = self.configs().flat_map(|(resource, settings)| {
             settings.iter().map(|(name, value)| Record::setting(resource, name, value))
         });
+        let from_files = self.settings_from_files.iter().map(|&setting| {
+            let value = self.stored_value(setting).map(str::to_owned);
+            Record::SettingFromFiles { setting, value }
+        });
         cluster
             .chain(self.features.clone().into_iter().map(feature))
             .chain(self.brokers().map(|b| Record::RegisterBroker((**b).clone())))
             .chain(self.controllers().map(|c| Record::RegisterController((**c).clone())))
             .chain(producer_ids)
             .chain(settings)
+            .chain(from_files)
             .chain(self.security.records().map(Record::Security))
             .chain(self.tiers.records().map(Record::Tier))
             .chain(self.erasures.records().map(Record::Erasure))

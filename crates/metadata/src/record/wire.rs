@@ -268,6 +268,8 @@ struct Config {
     name: String,
     #[prost(string, optional, tag = "4")]
     value: Option<String>,
+    #[prost(bool, tag = "5")]
+    is_from_files: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -297,7 +299,7 @@ impl Record {
             Record::RemoveTopic { .. } => 11,
             Record::Partition { .. } => 12,
             Record::PartitionChange(_) => 13,
-            Record::Config { .. } => 14,
+            Record::Config { .. } | Record::SettingFromFiles { .. } => 14,
             Record::ProducerIds { .. } => 15,
             Record::Security(SecurityRecord::Acl(_)) => 16,
             Record::Security(SecurityRecord::RemoveAcl(_)) => 17,

@@ -16,6 +16,7 @@ mod quotas;
 mod records;
 mod registry;
 mod releases;
+mod safety_settings;
 mod security_limits;
 mod settings;
 mod states;

@@ -11,7 +11,7 @@ use crate::record::Record;
 
 impl Draft {
     /// Brings partitions in line with the settings that the records so far have changed.
-    pub(super) fn settle_consequences(&mut self, before: &Image) {
+    pub(in crate::decide) fn settle_consequences(&mut self, before: &Image) {
         let inherited = before.cluster_settings();
         let mut topics = self.topics_with_new_settings(before);
         if differ(inherited, self.image.cluster_settings()) {

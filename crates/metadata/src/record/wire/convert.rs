@@ -2,7 +2,7 @@
 
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, Durability, ImageVersion, Incarnation, LeaderEpoch,
-    PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
+    PartitionEpoch, PartitionId, ProducerId, SafetySetting, TopicId, TopicName, Uuid,
 };
 use prost::Message;
 
@@ -58,13 +58,11 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
             indexes: others.iter().map(|id| id.index).collect(),
         }
         .encode_to_vec(),
-        Record::Config { resource, name, value } => super::Config {
-            kind: i32::from(resource.kind.code()),
-            resource: resource.name.clone(),
-            name: name.clone(),
-            value: value.clone(),
+        Record::Config { resource, name, value } => config(resource, name, value).encode_to_vec(),
+        Record::SettingFromFiles { setting, value } => {
+            let config = config(&Resource::cluster(), setting.name(), value);
+            super::Config { is_from_files: true, ..config }.encode_to_vec()
         }
-        .encode_to_vec(),
         Record::ProducerIds { next, broker, broker_epoch } => {
             super::ProducerIds { next: next.0, broker: broker.0, broker_epoch: broker_epoch.0 }
                 .encode_to_vec()
@@ -105,12 +103,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             Record::Partition { id: change.id, partition: Partition::default().changed_by(&change) }
         }
         13 => Record::PartitionChange(decode_change(payload)?),
-        14 => {
-            let super::Config { kind, resource, name, value } = Message::decode(payload)?;
-            let known = i8::try_from(kind).ok().and_then(ResourceKind::from_code);
-            let kind = known.ok_or_else(|| format!("resource kind {kind} is not known"))?;
-            Record::Config { resource: Resource { kind, name: resource }, name, value }
-        }
+        14 => decode_config(payload)?,
         15 => {
             let ids = super::ProducerIds::decode(payload)?;
             let broker = BrokerId(ids.broker);
@@ -138,6 +131,16 @@ fn with(unknown: &UnknownFields, message: &impl Message) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     bytes.extend_from_slice(unknown.as_bytes());
     bytes
+}
+
+fn config(resource: &Resource, name: &str, value: &Option<String>) -> super::Config {
+    super::Config {
+        kind: i32::from(resource.kind.code()),
+        resource: resource.name.clone(),
+        name: name.to_owned(),
+        value: value.clone(),
+        is_from_files: false,
+    }
 }
 
 fn cluster(id: &str, voters: &[BrokerId]) -> Vec<u8> {
@@ -245,6 +248,16 @@ pub(super) fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
 
 fn directories(bytes: &[u8]) -> Decoded<Vec<DirectoryId>> {
     bytes.chunks(16).map(|id| uuid(id).map(DirectoryId)).collect()
+}
+
+fn decode_config(payload: &[u8]) -> Decoded<Record> {
+    let super::Config { kind, resource, name, value, is_from_files } = Message::decode(payload)?;
+    let known = i8::try_from(kind).ok().and_then(ResourceKind::from_code);
+    let kind = known.ok_or_else(|| format!("resource kind {kind} is not known"))?;
+    Ok(match SafetySetting::named(&name).filter(|_| is_from_files) {
+        Some(setting) => Record::SettingFromFiles { setting, value },
+        None => Record::Config { resource: Resource { kind, name: resource }, name, value },
+    })
 }
 
 fn decode_cluster(payload: &[u8]) -> Decoded<Record> {

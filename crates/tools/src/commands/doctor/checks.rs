@@ -49,6 +49,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     schemas::check,
     set_aside::check,
     settings::of_brokers,
+    settings::stricter_files,
     settings::of_topics,
     settings::throttles,
     size::check,

@@ -289,6 +289,13 @@ impl Settings {
         entry.value.as_deref().map(str::trim).filter(|value| !value.is_empty())
     }
 
+    /// The value in a broker's properties file, even if a dynamic setting overrides it.
+    pub fn in_file(&self, key: &str) -> Option<&str> {
+        const STATIC_BROKER: i8 = 4;
+        let entry = self.0.iter().find(|entry| entry.name == key)?;
+        entry.synonyms.iter().find(|synonym| synonym.source == STATIC_BROKER)?.value.as_deref()
+    }
+
     /// Whether a setting has this value.
     pub fn is(&self, key: &str, value: &str) -> bool {
         self.get(key).is_some_and(|found| found.eq_ignore_ascii_case(value))

@@ -60,6 +60,7 @@ pub enum Check {
     UncleanElection,
     MinInsyncReplicas,
     Durability,
+    IgnoredSetting,
     TransactionVerification,
     Throttle,
     LeaderSkew,

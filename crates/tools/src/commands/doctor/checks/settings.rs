@@ -1,6 +1,6 @@
 //! Settings that endanger data, and throttles that a reassignment has left behind.
 
-use millrace_model::{map_of, set_of};
+use millrace_model::{SafetySetting, map_of, set_of};
 
 use crate::commands::doctor::facts::{Facts, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
@@ -100,6 +100,33 @@ pub fn of_brokers(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         .warning(format!("{key} is false on {}", named("broker", off.keys())))
         .effect("a delayed batch from an older client can open a hanging transaction");
     vec![finding.step("change the setting", changes)]
+}
+
+/// Finds safety settings that are stricter in a broker's properties file than in the cluster.
+pub fn stricter_files(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let check = |setting: SafetySetting| {
+        let name = setting.name();
+        let stricter = map_of(facts.brokers.iter().filter_map(|(id, broker)| {
+            let in_file = broker.settings.in_file(name)?;
+            let used = broker.settings.get(name)?;
+            (setting.strictness(in_file) > setting.strictness(used))
+                .then_some((id, (in_file, used)))
+        }));
+        // The cluster should have at least the value that all these files ask for.
+        let (in_file, used) =
+            stricter.values().min_by_key(|(value, _)| setting.strictness(value))?;
+        let change = format!("--alter --broker-defaults --add-config {name}={in_file}");
+        let finding = Check::IgnoredSetting
+            .warning(format!(
+                "the cluster uses {name}={used}, although the properties of {} ask for {in_file}",
+                named("broker", stricter.keys())
+            ))
+            .effect("topics without a value of their own are less safe than these properties say");
+        let advice =
+            "give the cluster the stricter value, or else correct the properties and restart";
+        Some(finding.step(advice, [commands.line("configs", &change)]))
+    };
+    SafetySetting::ALL.into_iter().filter_map(check).collect()
 }
 
 /// Finds throttles without a reassignment, or notes the reassignment.

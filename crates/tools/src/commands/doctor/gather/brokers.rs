@@ -7,7 +7,7 @@ use futures::future::{join_all, select_ok};
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, ClientError};
 use millrace_command_support::failure::Failure;
-use millrace_model::{BrokerId, ErrorCode, NodeAddress, Operation};
+use millrace_model::{BrokerId, ErrorCode, NodeAddress, Operation, SafetySetting};
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -226,6 +226,7 @@ async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
         let keys = [
             &keys::THROTTLED_RATES[..],
             &keys::INTER_BROKER,
+            &SafetySetting::ALL.map(SafetySetting::name),
             &factors,
             &keys::GATEWAY_LISTENERS,
             &[keys::MQTT_ROUTES, keys::AUTO_CREATE, keys::AUTHORIZER, keys::BROKER_BATCH_BYTES],

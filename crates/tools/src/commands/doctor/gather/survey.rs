@@ -149,7 +149,10 @@ impl Survey {
         let subject = if kind == ConfigKind::Group { DEAD_LETTERS } else { SETTINGS };
         let mut found = Vec::new();
         for batch in names.chunks(BATCH) {
-            let request = shared_configs::request(batch.iter().cloned().map(resource).collect());
+            let mut request =
+                shared_configs::request(batch.iter().cloned().map(resource).collect());
+            // Only the synonyms show a value of the properties file that a dynamic setting overrides.
+            request.include_synonyms = kind == ConfigKind::Broker;
             let Some(answer) = self.ask(id, subject, &request).await else { break };
             for (name, configs) in shared_configs::results(answer) {
                 match configs {
