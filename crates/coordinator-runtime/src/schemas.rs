@@ -52,6 +52,8 @@ pub struct Schemas {
     loss: Mutex<Option<Loss>>,
     /// Whether a broker of 0.4.0 can no longer lead the registry.
     is_finalized: AtomicBool,
+    /// Whether every broker can serve Protobuf editions.
+    has_editions: AtomicBool,
     /// Permits for the threads of each [`Work`].
     threads: [Arc<Semaphore>; 3],
     /// Held while a change is committed, or decided again.
@@ -91,6 +93,7 @@ impl Schemas {
             channels,
             loss: Mutex::default(),
             is_finalized: AtomicBool::new(false),
+            has_editions: AtomicBool::new(false),
             threads: std::array::from_fn(|_| Arc::new(Semaphore::new(MAX_THREADS))),
             changing: tokio::sync::Mutex::default(),
             proofs: lead::Proofs::default(),
@@ -110,6 +113,7 @@ impl Schemas {
         let known = *self.loss.lock();
         *self.loss.lock() = seen.map(|seen| known.filter(|known| known.is(seen)).unwrap_or(seen));
         self.is_finalized.store(image.has_confluent_schema_ids(), Ordering::Relaxed);
+        self.has_editions.store(image.is_release_0_6_finalized(), Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }
 

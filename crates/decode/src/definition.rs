@@ -184,9 +184,14 @@ impl Definition {
         }
     }
 
-    /// The descriptor of a Protobuf file, in Base64. A stored edition has none.
+    /// The descriptor of a Protobuf file, in Base64. A stored file of an unknown edition has none.
     pub fn serialized(&self) -> Option<String> {
         Some(STANDARD.encode(self.given.as_ref()?.descriptor()?))
+    }
+
+    /// Whether this is a Protobuf file with an edition, instead of proto2 or proto3.
+    pub fn is_edition(&self) -> bool {
+        matches!(&self.types, Types::Protobuf(schema) if schema.is_edition)
     }
 
     /// About the bytes of memory that the schema takes, as its weight in a cache.

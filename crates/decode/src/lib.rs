@@ -37,6 +37,7 @@ pub use error::{DecodeError, Misfit, SchemaError};
 pub use fixed::{integer, likely_fixed, possible_fixed, uuid};
 pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
+pub use protobuf::without_edition;
 pub use registry::{Reference, Schema, SchemaId, Sources, encrypts, raw_protobuf, schema_id};
 pub use source::{JsonStyle, Notation, Referenced};
 

@@ -5,6 +5,7 @@ mod built_in;
 mod compatible;
 mod descriptor;
 mod encode;
+mod features;
 mod file;
 mod legacy;
 mod message;
@@ -22,6 +23,7 @@ mod wire;
 use std::collections::BTreeMap;
 
 pub use self::compatible::cannot_read;
+pub use self::descriptor::without_edition;
 pub use self::encode::{encode, encode_named};
 pub use self::file::{File, Given};
 use self::message::Decoder;

@@ -33,6 +33,8 @@ pub struct Circumstances {
     pub loss: Option<Loss>,
     /// False while a broker of 0.4.0 may still become the leader, which must then give the same ids (SCHEMA-10).
     pub is_finalized: bool,
+    /// False while a broker of 0.5.0 may still become the leader, which cannot serve Protobuf editions (SCHEMA-11).
+    pub has_editions: bool,
 }
 
 /// A reply, which holds once its records are committed.
@@ -52,6 +54,7 @@ struct Draft<'a> {
     access: Access<'a>,
     max_bytes: usize,
     is_finalized: bool,
+    has_editions: bool,
     records: Vec<Record>,
     change: Option<String>,
 }
@@ -79,6 +82,7 @@ fn decide_call(registry: &Registry, call: &Call, circumstances: Circumstances) -
         access: Access::new(call.rights.as_ref()),
         max_bytes: circumstances.max_bytes,
         is_finalized: circumstances.is_finalized,
+        has_editions: circumstances.has_editions,
         records: Vec::new(),
         change: None,
     };

@@ -66,6 +66,7 @@ impl Bench {
             max_bytes: self.max_bytes.unwrap_or(usize::MAX),
             loss: self.loss,
             is_finalized: !self.is_upgrading,
+            has_editions: !self.is_upgrading,
         };
         let Decision { reply, records } =
             decide(&registry, &Question::decode(&question.encode()).unwrap(), circumstances);

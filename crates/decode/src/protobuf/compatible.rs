@@ -143,7 +143,7 @@ fn has_same_name(ours: &Message, theirs: &Message) -> bool {
 /// A list of numbers reads a single number, but a single number loses the elements of a list.
 /// Confluent also refuses a list in place of a field with the label `optional` or `required`.
 fn has_readable_label(ours: &Field, theirs: &Field) -> bool {
-    let has_label = theirs.is_optional || !theirs.is_proto3 && theirs.oneof.is_none();
+    let has_label = theirs.is_optional || !theirs.is_implicit && theirs.oneof.is_none();
     ours.is_repeated == theirs.is_repeated || ours.is_repeated && !has_label
 }
 

@@ -5,6 +5,8 @@ mod option;
 mod read;
 mod write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use prost::encoding::WireType;
 
 use self::read::View;
@@ -12,16 +14,35 @@ pub use self::write::{Layout, write};
 use super::built_in;
 use super::schema::Schema;
 use super::tree::File;
+use super::wire::FieldOccurrence;
 use crate::error::SchemaError;
 use crate::limits::MAX_PROTO_FILE_BYTES;
 use crate::notation::read::base64;
 
 /// The field of a descriptor with lines and comments.
 const LOCATIONS: u32 = 9;
+/// The field of a descriptor that is empty, `proto2`, `proto3` or [`EDITIONS`].
+const SYNTAX: u32 = 12;
+/// The field of a descriptor with the number of its edition.
+const EDITION: u32 = 14;
+const EDITIONS: &str = "editions";
 
 /// The bytes of a text that is Base64, which no `.proto` file with a statement is.
 pub fn in_base64(text: &str) -> Option<Vec<u8>> {
     base64(&text.trim().replace(['\r', '\n'], ""))
+}
+
+/// If `text` is the descriptor of a Protobuf edition in Base64, the same descriptor as proto2.
+/// Releases before 0.6.0 stored it so, and their ids must still be found.
+pub fn without_edition(text: &str) -> Option<String> {
+    let mut bytes = in_base64(text)?;
+    if View::of(&bytes).ok()?.text(SYNTAX) != EDITIONS {
+        return None;
+    }
+    // The last value of a field holds.
+    let wire_type = WireType::LengthDelimited;
+    FieldOccurrence { number: SYNTAX, wire_type, ..FieldOccurrence::DEFAULT }.write(&mut bytes);
+    Some(STANDARD.encode(bytes))
 }
 
 /// Reads a client's descriptor with the options that Confluent's registry keeps.

@@ -122,7 +122,7 @@ impl<'a> Encoder<'a> {
         };
         match field.kind {
             _ if !field.is_repeated => {
-                self.single(field, json, !field.is_proto3 || field.oneof.is_some(), bytes)?
+                self.single(field, json, !field.is_implicit || field.oneof.is_some(), bytes)?
             }
             Kind::Message(id) if self.schema.messages[id].is_map_entry => {
                 for (key, value) in shaped(json, Shape::Object, "an object")?.members() {

@@ -86,7 +86,7 @@ impl Given {
         read_print(&text, &references).is_ok().then_some(text)
     }
 
-    /// `None` for a stored file of which only the declarations can be read, such as an edition.
+    /// `None` for a stored file of which only the declarations can be read, such as an unknown edition.
     pub fn descriptor(&self) -> Option<Vec<u8>> {
         let parsed = Parsed::new(&self.text, &self.referenced(), self.checks).ok()?;
         let layout = match (parsed.extent, parsed.counting) {

@@ -21,13 +21,17 @@ pub fn counts_entries(text: &str) -> bool {
     text.trim_end().ends_with(COUNTS_ENTRIES)
 }
 
-/// `None` if the file has a type or an option that nothing declares, or if it grows too large.
+/// `None` if the file has a type or an option that nothing declares, if it grows too large, or if
+/// it is an edition.
 pub fn identity(given: &str, references: &[Referenced]) -> Option<String> {
     let sent = descriptor::in_base64(given);
     let own = match &sent {
         Some(bytes) => descriptor::read(bytes, &built_in::SCHEMA).ok()?,
         None => parse(given, Extent::Everything).ok()?,
     };
+    if own.is_edition() {
+        return None;
+    }
     let mut files = Files::new(own, references).ok()?;
     let schema = known_options(&files)?;
     if let Some(bytes) = &sent {

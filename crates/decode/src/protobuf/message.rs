@@ -222,7 +222,7 @@ fn field_of<'a>(message: &'a Message, item: &FieldOccurrence) -> Option<&'a Fiel
 /// Whether a record that lacks the field means its default value. A message, a member of a oneof
 /// and a field of proto2 are unset instead.
 fn has_implicit_default(field: &Field) -> bool {
-    let is_plain = field.is_proto3
+    let is_plain = field.is_implicit
         && field.oneof.is_none()
         && matches!(field.kind, Kind::Scalar(_) | Kind::Enum(_));
     let is_extension = field.name.starts_with('[');

@@ -32,7 +32,7 @@ pub fn normalize(file: &File, names: &Names) -> Result<Option<File>, SchemaError
     let name_bytes = &Cell::new(0);
     let scope = Scope { names, name: &file.package, name_bytes };
     let mut normal = file.clone();
-    normal.syntax = file.syntax.filter(|syntax| *syntax == Syntax::Proto3);
+    normal.syntax = file.syntax.filter(|syntax| *syntax != Syntax::Proto2);
     normal.imports.sort();
     normal.imports.dedup();
     scope.message(&mut normal.body)?;

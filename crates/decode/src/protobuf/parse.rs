@@ -9,10 +9,11 @@ mod reader;
 pub use self::option::{default_value, integer};
 use self::reader::Reader;
 pub use self::reader::unescape;
+use super::features::FEATURES;
 use super::scalar::{Scalar, json_name};
 use super::tree::{
-    Constant, Enum, Extend, ExtensionRanges, Field, File, ImportKind, LAST_FIELD, Label, Message,
-    Method, Oneof, Origin, Payload, Range, Reserved, Service, Syntax,
+    Constant, Edition, Enum, Extend, ExtensionRanges, Field, File, ImportKind, LAST_FIELD, Label,
+    Message, Method, Oneof, Origin, Payload, Range, Reserved, Service, Syntax, Visibility,
 };
 use crate::error::SchemaError;
 use crate::limits::{MAX_NAME_BYTES, MAX_RANGES, MAX_RANGES_WITH_OPTIONS};
@@ -23,7 +24,7 @@ type Parsed<T = ()> = Result<T, SchemaError>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
     Everything,
-    /// What the decoding of records needs. Options in brackets or braces are skipped, and an
+    /// What the decoding of records needs. Options in brackets or braces are skipped, and any
     /// edition counts as proto3. This reads files that other registries have stored.
     Declarations,
 }
@@ -61,18 +62,10 @@ pub fn map_type(key: &str, value: &str) -> Result<String, String> {
 impl<'a> Parser<'a> {
     fn file_statement(&mut self, file: &mut File, is_first: bool) -> Parsed {
         match self.reader.first_word()? {
-            "edition" if self.extent == Extent::Everything => {
-                return Err(self.reader.error("editions are not supported; use proto2 or proto3"));
+            word @ ("syntax" | "edition") if is_first => self.syntax = Some(self.syntax(word)?),
+            word @ ("syntax" | "edition") => {
+                return Err(self.reader.error(&format!("{word} must be the first statement")));
             }
-            word @ ("syntax" | "edition") if is_first => {
-                self.reader.expect('=')?;
-                self.syntax = Some(match (word, &*self.reader.string()?.chars) {
-                    ("edition", _) | (_, "proto3") => Syntax::Proto3,
-                    (_, "proto2") => Syntax::Proto2,
-                    _ => return Err(self.reader.error("the syntax must be proto2 or proto3")),
-                });
-            }
-            "syntax" => return Err(self.reader.error("syntax must be the first statement")),
             "package" => file.package = self.reader.dotted_name()?,
             "import" => file.imports.push(self.import()?),
             "service" => return self.service().map(|service| file.services.push(service)),
@@ -86,11 +79,31 @@ impl<'a> Parser<'a> {
         self.reader.expect(';')
     }
 
+    /// Reads what follows the `word` that is `syntax` or `edition`.
+    fn syntax(&mut self, word: &str) -> Parsed<Syntax> {
+        self.reader.expect('=')?;
+        match (word, &*self.reader.string()?.chars) {
+            ("edition", name) if self.extent == Extent::Everything => {
+                let known = Edition::ALL.into_iter().find(|edition| edition.name() == name);
+                known.map(Syntax::Edition).ok_or_else(|| self.reader.error(Edition::UNKNOWN))
+            }
+            ("edition", _) | (_, "proto3") => Ok(Syntax::Proto3),
+            (_, "proto2") => Ok(Syntax::Proto2),
+            _ => Err(self.reader.error("the syntax must be proto2 or proto3")),
+        }
+    }
+
+    fn is_edition(&self) -> bool {
+        matches!(self.syntax, Some(Syntax::Edition(_)))
+    }
+
     fn import(&mut self) -> Parsed<(ImportKind, String)> {
         let first = self.reader.string_or_word()?;
         let (kind, path) = match &*first {
             "public" => (ImportKind::Public, self.reader.string_or_word()?),
             "weak" => (ImportKind::Weak, self.reader.string_or_word()?),
+            // Such a file only declares options, so records are read without it, as without a weak import.
+            "option" if self.is_edition() => (ImportKind::Weak, self.reader.string_or_word()?),
             _ => (ImportKind::Plain, first),
         };
         // Wire reads the name as a path, so `./a//b.proto` becomes `a/b.proto`.
@@ -127,7 +140,24 @@ impl<'a> Parser<'a> {
                 let extend = self.extend(&mut owner.messages)?;
                 owner.extends.push(extend);
             }
-            _ => return Ok(false),
+            _ => return self.type_with_visibility(word, owner),
+        }
+        Ok(true)
+    }
+
+    /// Reads a message or enum after `export` or `local`. Returns false if `word` begins none.
+    fn type_with_visibility(&mut self, word: &str, owner: &mut Message) -> Parsed<bool> {
+        let visibility = Visibility::ALL.into_iter().find(|known| known.keyword() == word);
+        if visibility.is_none() || self.syntax != Some(Syntax::Edition(Edition::Of2024)) {
+            return Ok(false);
+        }
+        if self.reader.accept_word("message")? {
+            let name = self.reader.word()?;
+            owner.messages.push(Message { visibility, ..self.message(name, Origin::Statement)? });
+        } else if self.reader.accept_word("enum")? {
+            owner.enums.push(Enum { visibility, ..self.enumeration()? });
+        } else {
+            return Ok(false);
         }
         Ok(true)
     }
@@ -180,13 +210,19 @@ impl<'a> Parser<'a> {
     fn labeled_field(&mut self, word: &str, messages: &mut Vec<Message>) -> Parsed<Field> {
         let is_proto3 = self.syntax == Some(Syntax::Proto3);
         let label = match word {
+            "optional" | "required" if self.is_edition() => {
+                let why = format!("an edition has no label {word}; use features.field_presence");
+                return Err(self.reader.error(&why));
+            }
             "optional" => Label::Optional,
             "repeated" => Label::Repeated,
             "required" if is_proto3 => {
                 return Err(self.reader.error("proto3 has no required fields"));
             }
             "required" => Label::Required,
-            _ if is_proto3 || word == "map" => return self.field(None, word, messages),
+            _ if is_proto3 || self.is_edition() || word == "map" => {
+                return self.field(None, word, messages);
+            }
             _ => {
                 let why = format!("expected optional, required or repeated before {word}");
                 return Err(self.reader.error(&why));
@@ -204,7 +240,7 @@ impl<'a> Parser<'a> {
         messages: &mut Vec<Message>,
     ) -> Parsed<Field> {
         let is_map = word == "map" && self.reader.accept('<')?;
-        let (type_name, entry) = match is_map {
+        let (type_name, mut entry) = match is_map {
             true if label.is_some() => return Err(self.reader.error("a map cannot have a label")),
             true => self.map_types()?,
             false => (self.reader.rest_of_name(word)?, Vec::new()),
@@ -216,6 +252,10 @@ impl<'a> Parser<'a> {
         let mut field = Field { label, type_name, name, number, options, ..Field::default() };
         field.is_group = field.type_name == "group";
         field.implied = (is_map || field.is_group).then_some(messages.len());
+        if field.is_group && self.is_edition() {
+            let why = "an edition has no groups; use features.message_encoding";
+            return Err(self.reader.error(why));
+        }
         if field.is_group {
             messages.push(self.message(&field.name, Origin::Group)?);
             field.type_name.clone_from(&field.name);
@@ -223,6 +263,11 @@ impl<'a> Parser<'a> {
             return Ok(field);
         }
         if is_map {
+            // As in protoc, the key and the value inherit the features of the map.
+            let features = field.options.iter().filter(|option| option.name == FEATURES);
+            for part in entry.iter_mut().filter(|_| self.is_edition()) {
+                part.options.extend(features.clone().cloned());
+            }
             let name = json_name(&format!("_{}Entry", field.name));
             messages.push(Message {
                 name,
@@ -281,7 +326,9 @@ impl<'a> Parser<'a> {
         let items = self.separated(|parser| {
             Ok(match parser.reader.peek()? {
                 Some('"' | '\'') => Reserved::Name(parser.reader.string()?.chars),
-                Some('a'..='z' | 'A'..='Z' | '_') if parser.extent == Extent::Declarations => {
+                Some('a'..='z' | 'A'..='Z' | '_')
+                    if parser.extent == Extent::Declarations || parser.is_edition() =>
+                {
                     Reserved::Name(parser.reader.word()?.to_owned())
                 }
                 _ => Reserved::Numbers(parser.range()?),

@@ -5,18 +5,20 @@
 
 use super::tree::{
     Enum, Field, File, ImportKind, LAST_FIELD, Label, Message, Origin, Range, Reserved, Service,
-    Setting, Syntax, Value,
+    Setting, Syntax, Value, Visibility,
 };
 
 struct Printer {
     text: String,
     depth: usize,
     max_bytes: usize,
+    is_edition: bool,
 }
 
 /// `None` if the text has over `max_bytes`. Indentation can make it many times as long as its source.
 pub fn print(file: &File, max_bytes: usize) -> Option<String> {
-    let mut printer = Printer { text: String::new(), depth: 0, max_bytes };
+    let mut printer =
+        Printer { text: String::new(), depth: 0, max_bytes, is_edition: file.is_edition() };
     printer.file(file);
     // An empty text is no schema.
     if printer.text.is_empty() {
@@ -70,6 +72,9 @@ impl Printer {
         match file.syntax {
             Some(Syntax::Proto2) => self.write("syntax = \"proto2\";\n"),
             Some(Syntax::Proto3) => self.write("syntax = \"proto3\";\n"),
+            Some(Syntax::Edition(edition)) => {
+                self.write(&format!("edition = \"{}\";\n", edition.name()));
+            }
             None => {}
         }
         if !file.package.is_empty() {
@@ -96,10 +101,17 @@ impl Printer {
 
     fn types(&mut self, owner: &Message) {
         for message in owner.messages.iter().filter(|message| message.origin == Origin::Statement) {
+            self.visibility(message.visibility);
             self.write(&format!("message {} ", message.name));
             self.body(message);
         }
         owner.enums.iter().for_each(|declared| self.enumeration(declared));
+    }
+
+    fn visibility(&mut self, visibility: Option<Visibility>) {
+        if let Some(visibility) = visibility {
+            self.write(&format!("{} ", visibility.keyword()));
+        }
     }
 
     fn extends(&mut self, owner: &Message) {
@@ -163,12 +175,14 @@ impl Printer {
     fn reserved(&mut self, items: &[Reserved]) {
         let items = Vec::from_iter(items.iter().map(|item| match item {
             Reserved::Numbers(numbers) => range(*numbers),
+            Reserved::Name(name) if self.is_edition && is_identifier(name) => name.clone(),
             Reserved::Name(name) => quoted_name(name),
         }));
         self.write(&format!("reserved {};\n", items.join(", ")));
     }
 
     fn enumeration(&mut self, declared: &Enum) {
+        self.visibility(declared.visibility);
         self.write(&format!("enum {} {{", declared.name));
         self.break_if(
             declared.reserved.len() + declared.options.len() + declared.constants.len() > 0,
@@ -270,6 +284,11 @@ impl Printer {
             }
         }
     }
+}
+
+fn is_identifier(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_')
 }
 
 fn has_types(owner: &Message) -> bool {

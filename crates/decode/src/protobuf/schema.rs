@@ -14,6 +14,8 @@ pub use super::scalar::{Scalar, json_name, scalar_name};
 /// The types of a file and of its references.
 #[derive(Default)]
 pub struct Schema {
+    /// Whether the schema's own file is an edition.
+    pub is_edition: bool,
     pub(super) messages: Vec<Message>,
     pub(super) enums: Vec<Enum>,
     /// Messages and enums by their full names.
@@ -56,7 +58,9 @@ pub struct Field {
     pub is_required: bool,
     pub is_group: bool,
     pub is_packed: bool,
-    pub is_proto3: bool,
+    /// Whether a record that lacks the field means its default value, as in proto3.
+    pub is_implicit: bool,
+    pub checks_utf8: bool,
     /// Whether `oneof` only stands for the word `optional`.
     pub is_optional: bool,
     pub oneof: Option<i32>,

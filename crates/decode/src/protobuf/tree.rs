@@ -18,6 +18,21 @@ pub struct File {
 pub enum Syntax {
     Proto2,
     Proto3,
+    Edition(Edition),
+}
+
+/// The numbers are those of a descriptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edition {
+    Of2023 = 1000,
+    Of2024 = 1001,
+}
+
+/// Whether other files may use a message or enum, since edition 2024. The numbers are those of a descriptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visibility {
+    Local = 1,
+    Export = 2,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +46,7 @@ pub enum ImportKind {
 pub struct Message {
     pub name: String,
     pub origin: Origin,
+    pub visibility: Option<Visibility>,
     pub options: Vec<Setting>,
     /// With the fields of oneofs, in the order of the file.
     pub fields: Vec<Field>,
@@ -115,6 +131,7 @@ pub struct ExtensionRanges {
 #[derive(Clone, Debug, Default)]
 pub struct Enum {
     pub name: String,
+    pub visibility: Option<Visibility>,
     pub options: Vec<Setting>,
     pub constants: Vec<Constant>,
     pub reserved: Vec<Vec<Reserved>>,
@@ -186,8 +203,37 @@ impl File {
         self.syntax == Some(Syntax::Proto3)
     }
 
+    pub fn is_edition(&self) -> bool {
+        matches!(self.syntax, Some(Syntax::Edition(_)))
+    }
+
     pub fn has_import(&self, path: &str) -> bool {
         self.imports.iter().any(|(_, imported)| imported == path)
+    }
+}
+
+impl Edition {
+    pub const ALL: [Edition; 2] = [Edition::Of2023, Edition::Of2024];
+
+    /// Why a file with any other edition is refused.
+    pub const UNKNOWN: &str = "the edition is not supported; use 2023, 2024, proto2 or proto3";
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Edition::Of2023 => "2023",
+            Edition::Of2024 => "2024",
+        }
+    }
+}
+
+impl Visibility {
+    pub const ALL: [Visibility; 2] = [Visibility::Local, Visibility::Export];
+
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Visibility::Local => "local",
+            Visibility::Export => "export",
+        }
     }
 }
 

@@ -79,7 +79,7 @@ impl<'a> Walk<'a> {
                 self.message(&self.schema.messages[id], input, Some(field.number), depth)
             }
             Kind::Message(id) => self.message(&self.schema.messages[id], &mut inner, None, depth),
-            Kind::Scalar(Scalar::String) if field.is_proto3 => utf8(inner.0),
+            Kind::Scalar(Scalar::String) if field.checks_utf8 => utf8(inner.0),
             Kind::Scalar(Scalar::String | Scalar::Bytes) => Ok(()),
             Kind::Undefined => Err(Stop::Invalid("no file of the schema defines the field's type")),
             packed => {

@@ -67,7 +67,9 @@ fn invalid_protobuf_is_refused_with_its_place() {
         service S { rpc F(M) returns (M); } => the type M is not defined
         syntax = 'proto3'; message M { required bool b = 1; } => no required fields
         package p; syntax = 'proto3'; => the first statement
-        /**/ edition = '2023'; => editions
+        /**/ edition = '2031'; => the edition is not supported
+        edition = '2023'; message M { optional bool b = 1; } => features.field_presence
+        edition = '2023'; message M { group G = 1 {} } => features.message_encoding
         message M {} /* open => comment
         option o = 'open; => the string has no end
         message Mä {} => column 10
@@ -166,7 +168,7 @@ fn what_laxer_registries_have_stored_is_read() {
     for (kind, text, body) in [
         (Avro, r#"{"type":"enum","name":"a-b","symbols":["1"]}"#, &[0][..]),
         (Protobuf, "message M { optional bool b = 1; optional Absent a = 2; }", &[0, 8, 1]),
-        (Protobuf, "edition = '2023'; message M { bool b = 1; }", &[0, 8, 1]),
+        (Protobuf, "edition = '2031'; message M { bool b = 1; }", &[0, 8, 1]),
         (Json, r#"{"properties":{"a":{"required":true}}}"#, b"{}"),
     ] {
         assert!(Definition::parse(kind, text, &[]).is_err());

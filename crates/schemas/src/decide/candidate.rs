@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 
 use millrace_decode::limits::MAX_REFERENCES;
-use millrace_decode::{Definition, Referenced, SchemaType};
+use millrace_decode::{Definition, Referenced, SchemaType, without_edition};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -13,10 +13,13 @@ use crate::annotation::stored_text;
 use crate::limits::{MAX_ANNOTATION_BYTES, MAX_NAME_BYTES};
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::{missing_reference, too_many_references};
-use crate::schema::{Identity, Reference, Schema, digest};
+use crate::schema::{Identity, Reference, Schema, Version, digest};
 use crate::subject::Subject;
 
 const EXAMPLE: &str = r#"{"schemaType": "AVRO", "schema": "{\"type\": \"string\"}"}"#;
+
+const EDITIONS_NEED_UPGRADE: &str = "Invalid schema: a Protobuf edition needs level 11 of \
+    millrace.records.version; finalize the upgrade, or use proto2 or proto3.";
 
 /// A schema that a caller has sent.
 pub struct Candidate {
@@ -40,7 +43,7 @@ pub struct Candidate {
     pub has_own_rules: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Body<'a> {
     schema: Option<String>,
@@ -65,6 +68,36 @@ impl Draft<'_> {
     /// Reads and parses the schema of the body, for this subject.
     pub(super) fn candidate(&mut self, subject: &Subject) -> Result<Candidate> {
         let body: Body<'_> = self.read_body(Code::InvalidSchema, EXAMPLE)?;
+        if let Some(stored) = self.edition_stored_as_proto2(subject, &body) {
+            return Ok(stored);
+        }
+        let mut candidate = self.candidate_of(subject, body)?;
+        if candidate.definition.is_edition() && !self.has_editions {
+            candidate.flaw = Some(Code::InvalidSchema.because(EDITIONS_NEED_UPGRADE));
+        }
+        Ok(candidate)
+    }
+
+    /// The descriptor of an edition as proto2, if a release before 0.6.0 has given it an id in that form.
+    /// An id is part of a key's bytes, so the descriptor keeps it (SCHEMA-11).
+    fn edition_stored_as_proto2(
+        &mut self,
+        subject: &Subject,
+        body: &Body<'_>,
+    ) -> Option<Candidate> {
+        if body.id.is_some_and(|id| id > 0) || body.version.is_some_and(|number| number != 0) {
+            return None;
+        }
+        let schema = Some(without_edition(body.schema.as_deref()?)?);
+        let candidate = self.candidate_of(subject, Body { schema, ..body.clone() }).ok()?;
+        let versions = Vec::from_iter(self.registry.versions_of(subject, false));
+        let is_key = |version: &Version| version.subject.is_key() && !version.is_deleted;
+        let has_id = self.find_same(&candidate, &versions).is_some()
+            || subject.is_key() && self.twin(&candidate).is_some_and(is_key);
+        has_id.then_some(candidate)
+    }
+
+    fn candidate_of(&mut self, subject: &Subject, body: Body<'_>) -> Result<Candidate> {
         // Clients send 0 or -1 for no id, and 0 for no version.
         let id = body.id.filter(|id| *id > 0);
         let number = body.version.filter(|number| *number > 0);
@@ -144,7 +177,7 @@ impl Draft<'_> {
         })?;
         Ok(Schema {
             kind,
-            text,
+            text: if kind == SchemaType::Protobuf { without_lone_cr(&text) } else { text },
             references: body.references.unwrap_or_default(),
             metadata,
             rule_set,
@@ -174,6 +207,12 @@ impl Draft<'_> {
         }
         Ok(())
     }
+}
+
+/// A `//` comment of Protobuf ends only at LF, so it would swallow the rest of a file whose lines end
+/// with CR. This changes new texts and not the parser, so that stored texts keep their meaning.
+fn without_lone_cr(text: &str) -> String {
+    Vec::from_iter(text.split("\r\n").map(|part| part.replace('\r', "\n"))).join("\r\n")
 }
 
 /// Whether a broker of 0.4.0 gives a schema the same id only if it is stored as it was sent. That release

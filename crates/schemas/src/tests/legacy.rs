@@ -1,4 +1,4 @@
-//! Versions that Millrace 0.4.0 has stored.
+//! Versions that earlier releases have stored.
 
 use super::*;
 
@@ -181,6 +181,47 @@ fn before_the_upgrade_is_finalized_versions_are_stored_so_that_the_release_finds
     bench.compact();
     assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_RESPELLED)), 1);
     assert_eq!(bench.register("b", documented)["id"], 2);
+}
+
+/// The descriptor of `edition = "2023"; message M { bool b = 1; }`.
+const EDITION: &str = "Ig4KAU0SCQoBYhgBIAEoCGIIZWRpdGlvbnNw6Ac=";
+/// What release 0.5.0 stored for [`EDITION`].
+const EDITION_AS_PROTO2: &str = "\nmessage M {\n  optional bool b = 1;\n}\n";
+
+#[test]
+fn an_edition_that_was_stored_as_proto2_keeps_its_id_until_it_is_deleted() {
+    for origin in [json!("registered"), Value::Null] {
+        let mut bench = Bench::default();
+        let mut stored = protobuf(EDITION_AS_PROTO2);
+        stored["millraceOrigin"] = origin;
+        store(&mut bench, "old-value", 1, stored, true);
+        assert_eq!(id_of(&mut bench, "old-value", &protobuf(EDITION)), 1);
+        assert_eq!(id_of(&mut bench, "new-value", &protobuf(EDITION)), 2);
+        assert!(has(&bench.call("GET /schemas/ids/2"), &json!({"schema": "~edition = \"2023\";"})));
+        bench.call("DELETE /subjects/old-value/versions/1");
+        assert_eq!(id_of(&mut bench, "old-value", &protobuf(EDITION)), 2);
+    }
+    let mut bench = Bench::default();
+    assert_eq!(id_of(&mut bench, "old-key", &protobuf(EDITION_AS_PROTO2)), 1);
+    assert_eq!(id_of(&mut bench, "new-key", &protobuf(EDITION)), 1);
+}
+
+#[test]
+fn a_new_edition_waits_until_the_upgrade_is_finalized() {
+    let mut bench = Bench { is_upgrading: true, ..Bench::default() };
+    store(&mut bench, "old", 1, protobuf(EDITION_AS_PROTO2), true);
+    assert_eq!(id_of(&mut bench, "old", &protobuf(EDITION)), 1);
+    let refusal = bench.call(&format!("POST /subjects/new/versions {}", protobuf(EDITION)));
+    assert!(has(&refusal, &json!({"message": "~finalize the upgrade"})), "{refusal}");
+}
+
+#[test]
+fn a_lone_cr_ends_a_comment_only_in_a_new_text() {
+    let mut bench = Bench::default();
+    assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_FILE)), 1);
+    assert_eq!(id_of(&mut bench, "b", &protobuf(&KEY_FILE.replace('\n', "\r"))), 1);
+    store(&mut bench, "old", 2, protobuf(&KEY_FILE.replace("The key", "The\rkey")), true);
+    assert_eq!(id_of(&mut bench, "old", &protobuf(KEY_FILE)), 2);
 }
 
 /// `release_0_4_0.jsonl` has the records that release 0.4.0 wrote to `_schemas`, and then calls with its answers.

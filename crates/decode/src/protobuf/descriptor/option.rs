@@ -85,7 +85,7 @@ impl<'a> Decoder<'a> {
             let same =
                 Vec::from_iter(same.iter().copied().filter(|item| field.accepts(item.wire_type)));
             let has_presence =
-                !field.is_proto3 || field.oneof.is_some() || field.name.starts_with('[');
+                !field.is_implicit || field.oneof.is_some() || field.name.starts_with('[');
             let value = match (field.kind, same.last()) {
                 (Kind::Undefined, _) | (_, None) => continue,
                 (Kind::Message(inner), _) if field.is_repeated => {

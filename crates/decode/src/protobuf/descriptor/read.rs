@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::encoding::WireType;
 
-use super::no_descriptor;
 use super::option::Decoder;
+use super::{EDITION, EDITIONS, SYNTAX, no_descriptor};
 use crate::error::{SchemaError, Stop};
 use crate::limits::{MAX_EXPANDED_PROTO_BYTES, MAX_NAME_PARTS};
 use crate::protobuf::parse::{default_value, unescape};
 use crate::protobuf::scalar::{Scalar, scalar_name};
 use crate::protobuf::schema::Schema;
 use crate::protobuf::tree::{
-    Constant, Enum, Extend, ExtensionRanges, Field, File, ImportKind, Label, Message, Method,
-    Oneof, Payload, Range, Reserved, Service, Setting, Syntax, Value,
+    Constant, Edition, Enum, Extend, ExtensionRanges, Field, File, ImportKind, Label, Message,
+    Method, Oneof, Payload, Range, Reserved, Service, Setting, Syntax, Value, Visibility,
 };
 use crate::protobuf::wire::{FieldOccurrence, Splitter};
 
@@ -28,16 +28,16 @@ pub struct View<'a>(pub Vec<FieldOccurrence<'a>>);
 struct Reader<'a> {
     decoder: Decoder<'a>,
     is_proto3: bool,
+    is_edition: bool,
 }
 
 pub fn file(view: &View, schema: &Schema) -> Read<File> {
-    let syntax = match &*view.text(12) {
-        "proto2" => Some(Syntax::Proto2),
-        "proto3" => Some(Syntax::Proto3),
-        _ => None,
+    let syntax = syntax(view)?;
+    let reader = Reader {
+        decoder: Decoder::new(schema),
+        is_proto3: syntax == Some(Syntax::Proto3),
+        is_edition: matches!(syntax, Some(Syntax::Edition(_))),
     };
-    let reader =
-        Reader { decoder: Decoder::new(schema), is_proto3: syntax == Some(Syntax::Proto3) };
     let [public, weak] = [10, 11].map(|number| {
         BTreeSet::from_iter(view.all(number, WireType::Varint).map(|field| field.bits))
     });
@@ -55,6 +55,20 @@ pub fn file(view: &View, schema: &Schema) -> Read<File> {
     };
     let services = view.each(6, |service| reader.service(service))?;
     Ok(File { syntax, package: view.text(2), imports: imports.collect(), body, services })
+}
+
+fn syntax(view: &View) -> Read<Option<Syntax>> {
+    Ok(Some(match &*view.text(SYNTAX) {
+        "" => return Ok(None),
+        "proto2" => Syntax::Proto2,
+        "proto3" => Syntax::Proto3,
+        EDITIONS => {
+            let number = view.number(EDITION);
+            let known = Edition::ALL.into_iter().find(|edition| Some(*edition as i32) == number);
+            Syntax::Edition(known.ok_or_else(|| SchemaError::invalid(Edition::UNKNOWN))?)
+        }
+        _ => return Err(SchemaError::invalid("the syntax must be proto2, proto3 or editions")),
+    }))
 }
 
 impl<'a> View<'a> {
@@ -79,7 +93,7 @@ impl<'a> View<'a> {
             .map(|field| String::from_utf8_lossy(field.bytes).into())
     }
 
-    fn text(&self, number: u32) -> String {
+    pub fn text(&self, number: u32) -> String {
         self.texts(number).last().unwrap_or_default()
     }
 
@@ -122,6 +136,11 @@ impl Reader<'_> {
         })
     }
 
+    fn visibility(&self, view: &View, number: u32) -> Option<Visibility> {
+        let number = view.number(number).filter(|_| self.is_edition)?;
+        Visibility::ALL.into_iter().find(|visibility| *visibility as i32 == number)
+    }
+
     fn message(&self, view: &View, depth: usize) -> Read<Message> {
         if depth > MAX_NAME_PARTS {
             return Err(SchemaError::too_large(format!(
@@ -130,6 +149,7 @@ impl Reader<'_> {
         }
         let mut message = Message {
             name: view.text(1),
+            visibility: self.visibility(view, 11),
             fields: view.each(2, |field| self.field(field))?,
             messages: view.each(3, |inner| self.message(inner, depth + 1))?,
             enums: view.each(4, |declared| self.enumeration(declared))?,
@@ -169,6 +189,7 @@ impl Reader<'_> {
             Some(3) => Some(Label::Repeated),
             _ if self.is_proto3 => None,
             Some(2) => Some(Label::Required),
+            _ if self.is_edition => None,
             _ => Some(Label::Optional),
         };
         let mut options = self.options(view, 8, "Field")?;
@@ -217,7 +238,13 @@ impl Reader<'_> {
             Ok(Constant { name: value.text(1), number: value.number(2).unwrap_or(0), options })
         })?;
         let options = self.options(view, 3, "Enum")?;
-        Ok(Enum { name: view.text(1), options, constants, reserved: view.reserved(4, 0)? })
+        Ok(Enum {
+            name: view.text(1),
+            visibility: self.visibility(view, 6),
+            options,
+            constants,
+            reserved: view.reserved(4, 0)?,
+        })
     }
 
     fn service(&self, view: &View) -> Read<Service> {

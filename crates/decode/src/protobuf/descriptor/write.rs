@@ -3,6 +3,7 @@
 use prost::encoding::WireType;
 
 use super::option::{Encoder, float};
+use super::{EDITION, EDITIONS, SYNTAX};
 use crate::protobuf::built_in::is_built_in_import;
 use crate::protobuf::names::{Names, joined};
 use crate::protobuf::parse::integer;
@@ -12,7 +13,7 @@ use crate::protobuf::schema::Schema;
 use crate::protobuf::source::Files;
 use crate::protobuf::tree::{
     Enum, Field, ImportKind, LAST_FIELD, Label, Message, Origin, Range, Reserved, Service, Setting,
-    Syntax, Value, option,
+    Syntax, Value, Visibility, option,
 };
 use crate::protobuf::wire::FieldOccurrence;
 
@@ -69,8 +70,12 @@ pub fn write(files: &Files, names: &Names, schema: &Schema, layout: Layout) -> W
         listed.for_each(|(position, _)| fields.number(number, position));
     }
     match (file.syntax, layout) {
-        (Some(Syntax::Proto3), _) => fields.bytes(12, "proto3"),
-        (Some(Syntax::Proto2), Layout::Confluent) => fields.bytes(12, "proto2"),
+        (Some(Syntax::Proto3), _) => fields.bytes(SYNTAX, "proto3"),
+        (Some(Syntax::Proto2), Layout::Confluent) => fields.bytes(SYNTAX, "proto2"),
+        (Some(Syntax::Edition(edition)), _) => {
+            fields.bytes(SYNTAX, EDITIONS);
+            fields.number(EDITION, edition as i32);
+        }
         _ => {}
     }
     Written { bytes: fields.0, is_complete: writer.is_complete }
@@ -104,6 +109,12 @@ impl Fields {
     fn number(&mut self, number: u32, value: i32) {
         let bits = i64::from(value).cast_unsigned();
         FieldOccurrence { number, bits, ..FieldOccurrence::DEFAULT }.write(&mut self.0);
+    }
+
+    fn visibility(&mut self, number: u32, visibility: Option<Visibility>) {
+        if let Some(visibility) = visibility {
+            self.number(number, visibility as i32);
+        }
     }
 
     /// The reserved names follow the ranges, in the field after `number`.
@@ -213,6 +224,7 @@ impl Writer<'_> {
         }
         optional.iter().for_each(|name| fields.bytes(8, Fields::named(name).0));
         fields.reserved(9, &message.reserved, false);
+        fields.visibility(11, message.visibility);
         fields.0
     }
 
@@ -261,6 +273,7 @@ impl Writer<'_> {
         }
         self.options(scope, "Enum", &declared.options, 3, &mut fields);
         fields.reserved(4, &declared.reserved, true);
+        fields.visibility(6, declared.visibility);
         fields.0
     }
 

@@ -42,7 +42,14 @@ impl Parser<'_> {
     }
 
     fn option(&mut self) -> Parsed<Setting> {
-        let mut path = vec![self.name_part()?];
+        let mut path = match self.name_part()? {
+            // An edition has options such as `features.field_presence`.
+            (names, false) if self.is_edition() => {
+                let names = names.splitn(MAX_NAME_PARTS, '.');
+                Vec::from_iter(names.map(|name| (name.to_owned(), false)))
+            }
+            first => vec![first],
+        };
         // After `(outer)`, each part of `.a.b.(c)` is a level of its own.
         while self.reader.accept('.')? || self.reader.peek()? == Some('(') {
             match self.name_part()? {

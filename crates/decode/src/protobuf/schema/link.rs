@@ -5,9 +5,10 @@ use std::ptr;
 
 use super::{Enum, Field, Kind, Message, Scalar, Schema, json_name};
 use crate::protobuf::built_in;
+use crate::protobuf::features::Features;
 use crate::protobuf::names::{Names, joined};
 use crate::protobuf::source::Files;
-use crate::protobuf::tree::{self, File, LAST_FIELD, Label, Origin, Value, flag, option};
+use crate::protobuf::tree::{self, File, LAST_FIELD, Label, Origin, Value, option};
 
 /// Which nested messages the indexes of a record count.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +47,11 @@ pub fn link<'a>(
     counting: Counting,
     further: &'a [File],
 ) -> Schema {
-    let schema = Schema { package: files.own.package.clone(), ..Schema::default() };
+    let schema = Schema {
+        package: files.own.package.clone(),
+        is_edition: files.own.is_edition(),
+        ..Schema::default()
+    };
     let mut linker = Linker { schema, names, counting, added: Vec::new(), pending: Vec::new() };
     let exported = files.exported();
     // The first declaration of a name holds, so the order is the reverse of that in `Names`.
@@ -184,13 +189,16 @@ impl<'a> Linker<'a> {
 
     /// `None` if no record can have the field's number.
     fn field(&mut self, pending: &Pending<'a>, declared: &tree::Field) -> Option<Field> {
-        let is_proto3 = pending.file.is_proto3();
+        let features = Features::of(declared, pending.file);
         let kind = match (declared.implied, Scalar::named(&declared.type_name)) {
             (Some(position), _) => Kind::Message(pending.inner_ids[position]),
             (None, Some(scalar)) => Kind::Scalar(scalar),
             (None, None) => self.resolve(&pending.scope, &declared.type_name),
         };
         let is_map = declared.implied.is_some() && !declared.is_group;
+        // A file's feature does not apply to maps, nor to their values.
+        let may_be_group = !pending.owner.is_map_entry()
+            && matches!(kind, Kind::Message(id) if !self.schema.messages[id].is_map_entry);
         let chosen_name = option(&declared.options, "json_name").and_then(Value::bytes);
         (1..=LAST_FIELD).contains(&declared.number).then(|| Field {
             number: declared.number.cast_unsigned(),
@@ -201,11 +209,12 @@ impl<'a> Linker<'a> {
             ),
             kind,
             is_repeated: is_map || declared.label == Some(Label::Repeated),
-            is_required: declared.label == Some(Label::Required),
-            is_group: declared.is_group,
-            is_packed: flag(&declared.options, "packed").unwrap_or(is_proto3),
-            is_proto3,
-            is_optional: is_proto3 && declared.label == Some(Label::Optional),
+            is_required: features.is_required,
+            is_group: declared.is_group || features.is_delimited && may_be_group,
+            is_packed: features.is_packed,
+            is_implicit: features.is_implicit,
+            checks_utf8: features.checks_utf8,
+            is_optional: pending.file.is_proto3() && declared.label == Some(Label::Optional),
             oneof: None,
         })
     }
