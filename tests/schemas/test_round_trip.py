@@ -14,8 +14,6 @@ from registry import Registry, cases, prefix
 from single_broker import Broker
 from test_tools import media, write_bytes
 
-NULL_MARKS = ("--property null.literal=NULL", "--property null.marker=NULL")
-
 
 def stored(registry: Registry, topic: str) -> list[bytes | None]:
     return [value if value is None else base64.b64decode(value) for value in registry.read(topic, "binary")]
@@ -159,13 +157,49 @@ def test_protobuf_keeps_its_bytes_and_has_the_json_of_googles_library(registry: 
 
 
 def test_a_tombstone_and_an_encoded_null_stay_apart(registry: Registry) -> None:
-    for kind, schema, null in (("AVRO", ["null", "int"], b"\0"), ("JSON", {}, b"null")):
-        schema_id = registry.register(kind, schema)
-        records = [None, prefix(schema_id) + null]
-        topic = filled(registry, records)
-        refusal = registry.command(f"produce --topic {topic} --value-schema id:{schema_id}", printed(registry, topic, 2), status=1)
-        assert "line 1 is ambiguous" in refusal and all(mark in refusal for mark in NULL_MARKS)
-        assert written(registry, schema_id, printed(registry, topic, 2, NULL_MARKS[0]), NULL_MARKS[1]) == records
+    avro, json_schema = registry.register("AVRO", ["null", "int"]), registry.register("JSON", {})
+    for schema, null in ((f"--value-schema id:{avro}", prefix(avro) + b"\0"), (f"--value-schema id:{json_schema}", prefix(json_schema) + b"null"), ("", b"null")):
+        topic, copy = filled(registry, [None, null]), f"trip-{next(registry.numbers)}"
+        produce = f"produce --topic {copy} {schema}"
+        for marker in ("", "--property null.marker=NULL"):
+            assert "line 1 is ambiguous" in registry.command(f"{produce} {marker}", printed(registry, topic, 1), status=1)
+        if null.endswith(b"null"):
+            assert "like a missing value" in registry.command(f"consume --topic {topic} --from-beginning --max-messages 2 --decode", status=1)
+            registry.command(f"{produce} --property null.marker=NULL --null-is-data", printed(registry, topic, 2, "--property null.literal=NULL"))
+        else:
+            registry.command(f"{produce} --property null.marker=null", printed(registry, topic, 2))
+        assert stored(registry, copy) == [None, null]
+
+
+EDITION = """package e; option features.field_presence = IMPLICIT; option features.message_encoding = DELIMITED;
+    message M {
+      reserved old;
+      int32 implicit = 1; int32 explicit = 2 [features.field_presence = EXPLICIT]; int32 needed = 3 [features.field_presence = LEGACY_REQUIRED];
+      repeated int32 packed = 4; repeated int32 expanded = 5 [features.repeated_field_encoding = EXPANDED];
+      Part delimited = 6; Part prefixed = 7 [features.message_encoding = LENGTH_PREFIXED]; map<string, Part> parts = 8 [features.utf8_validation = NONE];
+      VISIBLE message Part { string text = 1; }
+      VISIBLE enum Closed { option features.enum_type = CLOSED; ONE = 1; }
+    }"""
+
+
+def test_an_edition_keeps_its_features_as_text_and_as_descriptor(registry: Registry) -> None:
+    part = {"text": "a"}
+    value = {"implicit": 0, "explicit": 0, "needed": 0, "packed": [1, 2], "expanded": [1, 2], "delimited": part, "prefixed": part, "parts": {"k": part}}
+    for year, visibility in ((2023, ""), (2024, "export")):
+        text = f'edition = "{year}"; {EDITION.replace("VISIBLE", visibility)}'
+        descriptors = compiled({"default": text})
+        expected = json_format.ParseDict(value, message_class(descriptors, "e.M")()).SerializeToString()
+        for sent in (text, base64.b64encode(descriptors.file[0].SerializeToString()).decode()):
+            schema_id = registry.register("PROTOBUF", sent, f"edition-{next(registry.numbers)}")
+            served = type(descriptors)()
+            served.file.add().ParseFromString(base64.b64decode(registry.stored(schema_id, "?format=serialized")))
+            assert (served.file[0].syntax, served.file[0].edition) == ("editions", descriptors.file[0].edition)
+            assert json_format.ParseDict(value, message_class(served, "e.M")()).SerializeToString() == expected
+            records = [prefix(schema_id) + b"\0" + expected]
+            assert written(registry, schema_id, json.dumps(value)) == records
+            assert written(registry, schema_id, printed(registry, filled(registry, records), 1)) == records
+            if sent == text:
+                assert compiled({"default": registry.stored(schema_id)}).file[0] == descriptors.file[0]
 
 
 def test_keys_keep_their_branch_and_an_ambiguous_key_is_not_guessed(registry: Registry) -> None:

@@ -10,6 +10,7 @@ mod commands {
     mod explain;
     mod files;
     mod get;
+    mod input;
     mod keys_with_schemas;
     mod old_broker;
     mod operator;

@@ -32,6 +32,11 @@ pub(crate) fn by_default() -> String {
     found.unwrap_or_else(|| LAST_RESORT.to_owned())
 }
 
+/// Whether [`by_default`] returns an address that the user has set.
+pub(crate) fn is_in_environment() -> bool {
+    FIND_DEV.get().is_some() && first_of(std::env::var(VARIABLE).ok().as_deref(), || None).is_some()
+}
+
 /// Adds to a message about a guessed address how to name the right one.
 pub(crate) fn explained(message: String) -> String {
     if IS_GUESSED.load(Ordering::Relaxed) { with_advice(message) } else { message }

@@ -71,6 +71,9 @@ impl Bootstrap {
         let server = self.bootstrap_server.clone().or(configured).or(controllers);
         let has_own =
             self.command_config.is_some() || properties.peek("security.protocol").is_some();
+        if server.is_none() {
+            refuse_missing_address(properties)?;
+        }
         let file = std::env::var_os(CONFIG_VARIABLE).filter(|file| !file.is_empty());
         let server = match file.filter(|_| !has_own && !dialect::is_stock()) {
             Some(file) => add_default_file(file.into(), server, properties)
@@ -129,12 +132,32 @@ fn add_default_file(
 ) -> Result<String, Failure> {
     let mut defaults = GivenProperties::read(Some(&file))?;
     defaults.resolve_providers()?;
-    let own = defaults.take("bootstrap.servers").unwrap_or_else(address::by_default);
+    let own = defaults.take("bootstrap.servers");
+    if own.is_none() && named.is_none() {
+        refuse_missing_address(&defaults)?;
+    }
+    let own = own.unwrap_or_else(address::by_default);
     let asked = named.unwrap_or_else(|| own.clone());
     if asked.split(',').all(|server| own.split(',').any(|known| known.trim() == server.trim())) {
         properties.add_defaults(defaults);
     }
     Ok(asked)
+}
+
+/// Fails if properties without `bootstrap.servers` were probably meant to have it. The command would
+/// otherwise act on whichever cluster runs on this machine.
+fn refuse_missing_address(properties: &GivenProperties) -> Result<(), Failure> {
+    let misspelled = properties.names().find(|name| name.to_lowercase().contains("bootstrap"));
+    let problem = match (properties.empty_file(), misspelled) {
+        (_, Some(name)) => format!("{name} is not a property of the client"),
+        (Some(file), None) if !address::is_in_environment() => {
+            format!("{} has no properties", file.display())
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::new(format!(
+        "{problem}, so no cluster is specified; set bootstrap.servers, or use --bootstrap-server"
+    )))
 }
 
 /// Makes the clients of this process wait for a broker that is not up yet, as Java's clients do.
@@ -208,6 +231,21 @@ mod tests {
             (misspelt.peek("sasl.jaas.config"), misspelt.peek("sasl.mechanisms")),
             (None, Some("x"))
         );
+    }
+
+    #[test]
+    fn a_file_that_lacks_its_address_does_not_mean_the_default_cluster() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let refusal = |content: &str| {
+            std::fs::write(&file, content).unwrap();
+            let properties = GivenProperties::read(Some(&file.path().into())).unwrap();
+            refuse_missing_address(&properties).err().map(|failure| failure.message)
+        };
+        for empty in ["", "\u{feff}# bootstrap.servers=a:1\r\n"] {
+            assert!(refusal(empty).unwrap().contains("has no properties"));
+        }
+        assert!(refusal("bootstrap.server=a:1").unwrap().starts_with("bootstrap.server is not"));
+        assert_eq!(refusal("client.id=a"), None);
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 //! warning.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -12,7 +12,11 @@ use crate::failure::Failure;
 
 /// Properties that have not been used yet.
 #[derive(Debug, Default)]
-pub struct GivenProperties(BTreeMap<String, String>);
+pub struct GivenProperties {
+    unused: BTreeMap<String, String>,
+    /// The file that was read, if it had no property.
+    empty_file: Option<PathBuf>,
+}
 
 impl GivenProperties {
     /// Reads a file, if one is given.
@@ -20,8 +24,14 @@ impl GivenProperties {
         let Some(file) = file else {
             return Ok(GivenProperties::default());
         };
-        let properties = properties::read_file(file);
-        properties.map(GivenProperties).map_err(|error| Failure::new(error.to_string()))
+        let unused =
+            properties::read_file(file).map_err(|error| Failure::new(error.to_string()))?;
+        Ok(GivenProperties { empty_file: unused.is_empty().then(|| file.clone()), unused })
+    }
+
+    /// The file that was read, if it had no property.
+    pub(crate) fn empty_file(&self) -> Option<&Path> {
+        self.empty_file.as_deref()
     }
 
     /// Adds `NAME=VALUE` arguments, which replace what a file says. As in Kafka, a name alone has
@@ -29,14 +39,14 @@ impl GivenProperties {
     pub fn with_arguments(mut self, arguments: &[String]) -> GivenProperties {
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            self.0.insert(name.trim().to_owned(), value.to_owned());
+            self.unused.insert(name.trim().to_owned(), value.to_owned());
         }
         self
     }
 
     /// Replaces `${env:NAME}` and the like, if `config.providers` names the provider (KIP-421).
     pub fn resolve_providers(&mut self) -> Result<(), Failure> {
-        let warnings = providers::resolve_for_client(&mut self.0);
+        let warnings = providers::resolve_for_client(&mut self.unused);
         for warning in warnings.map_err(|error| Failure::new(error.to_string()))? {
             eprintln!("WARN: {warning}");
         }
@@ -45,32 +55,32 @@ impl GivenProperties {
 
     /// Sets a property, replacing a given value: an option wins over files.
     pub fn set(&mut self, name: &str, value: impl ToString) {
-        self.0.insert(name.to_owned(), value.to_string());
+        self.unused.insert(name.to_owned(), value.to_string());
     }
 
     /// Sets a property unless it is given.
     pub fn set_default(&mut self, name: &str, value: impl ToString) {
-        self.0.entry(name.to_owned()).or_insert_with(|| value.to_string());
+        self.unused.entry(name.to_owned()).or_insert_with(|| value.to_string());
     }
 
     /// Adds those of `defaults` that are not given.
     pub fn add_defaults(&mut self, defaults: GivenProperties) {
-        defaults.0.into_iter().for_each(|(name, value)| self.set_default(&name, value));
+        defaults.unused.into_iter().for_each(|(name, value)| self.set_default(&name, value));
     }
 
     /// The value of a property, which stays unused.
     pub fn peek(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.unused.get(name).map(String::as_str)
     }
 
     /// The names of the properties that are unused.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.unused.keys().map(String::as_str)
     }
 
     /// Removes and returns a property, which then counts as used.
     pub fn take(&mut self, name: &str) -> Option<String> {
-        self.0.remove(name)
+        self.unused.remove(name)
     }
 
     /// Takes a property, and parses its value.
@@ -91,12 +101,12 @@ impl GivenProperties {
 
     /// Marks all properties whose names begin with `prefix` as used.
     pub fn take_all(&mut self, prefix: &str) {
-        self.0.retain(|name, _| !name.starts_with(prefix));
+        self.unused.retain(|name, _| !name.starts_with(prefix));
     }
 
     /// Names every property that was not used, on standard error.
     pub fn warn_of_unused(self) {
-        for name in self.0.into_keys() {
+        for name in self.unused.into_keys() {
             eprintln!("WARN: the property {name} has no effect in this command");
         }
     }

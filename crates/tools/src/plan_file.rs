@@ -2,7 +2,8 @@
 //! for each partition, with the group's id before it where there are several groups.
 //!
 //! Spreadsheets save CSV with a byte-order mark, as UTF-16, or with semicolons or tabs instead of
-//! commas, and add a header, empty cells and lines. All of these are read.
+//! commas, and add a header, empty cells and lines. All of these are read. A header names the columns,
+//! which may then have any order, and stand among others.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,6 +21,9 @@ pub type Plan = BTreeMap<TopicPartition, Offset>;
 
 /// What may stand between two cells.
 const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
+
+/// What a header may call the column of the partition.
+const PARTITION_NAMES: [&str; 2] = ["partition", "partitionid"];
 
 /// Writes plans as CSV. With `with_groups`, each line begins with the group's id.
 pub fn to_csv(plans: &BTreeMap<String, Plan>, with_groups: bool) -> Result<String, csv::Error> {
@@ -52,40 +56,119 @@ fn parse(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Plan>,
     let named = text.strip_prefix("sep=").and_then(|rest| rest.get(1..));
     let text = named.filter(|rest| rest.starts_with(['\r', '\n'])).unwrap_or(text);
     let delimiter = DELIMITERS.into_iter().find(|delimiter| {
-        let first = records(text, *delimiter).next();
-        first.is_some_and(|first| first.is_ok_and(|(_, cells)| matches!(cells.len(), 3 | 4)))
+        let first = records(text, *delimiter).next().and_then(Result::ok);
+        first.is_some_and(|(_, cells)| matches!(cells.len(), 3 | 4) || is_header(&cells))
     });
     let mut plans: BTreeMap<String, Plan> = BTreeMap::new();
+    let mut header = None;
     for record in records(text, delimiter.unwrap_or(DELIMITERS[0])) {
         let (line, cells) = record?;
-        let cells: Vec<&str> = cells.iter().map(String::as_str).collect();
-        let (group, [topic, partition, offset]) = match (&cells[..], only_group) {
-            ([topic, partition, offset], Some(group)) => (group, [*topic, *partition, *offset]),
-            ([group, topic, partition, offset], _) => (*group, [*topic, *partition, *offset]),
-            (_, Some(_)) => return Err(format!("line {line}: expected TOPIC,PARTITION,OFFSET")),
-            (_, None) => {
-                return Err(format!("line {line}: expected GROUP,TOPIC,PARTITION,OFFSET"));
-            }
-        };
-        if plans.is_empty() && partition.trim().eq_ignore_ascii_case("partition") {
+        let in_line = |problem: String| format!("line {line}: {problem}");
+        if is_header(&cells) {
+            header = Some(Columns::named(&cells, only_group).map_err(in_line)?);
             continue;
         }
-        // `1.2E+05` has lost digits and `1.000` has two meanings, so only `1.0` is read.
-        let number = |what: &str, cell: &str| {
-            let cell = cell.trim();
-            let number: Result<i64, _> = cell.strip_suffix(".0").unwrap_or(cell).parse();
-            number.map_err(|_| {
-                format!("line {line}: the {what} '{cell}' is not a whole number in plain digits")
-            })
-        };
-        let index = i32::try_from(number("partition", partition)?).ok().filter(|index| *index >= 0);
-        let index =
-            index.ok_or_else(|| format!("line {line}: there is no partition {partition}"))?;
-        let offset = Offset(number("offset", offset)?);
-        let plan = plans.entry(group.to_owned()).or_default();
-        plan.insert((topic.trim().to_owned(), index), offset);
+        let columns = header.map_or_else(|| Columns::unnamed(cells.len(), only_group), Ok);
+        let row = columns.and_then(|columns| columns.row(&cells, only_group));
+        let (group, partition, offset) = row.map_err(in_line)?;
+        let earlier = plans.entry(group.to_owned()).or_default().insert(partition, offset);
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != offset) {
+            return Err(in_line(format!(
+                "an earlier line gives this partition the offset {earlier}; keep one of the two lines"
+            )));
+        }
     }
     Ok(plans)
+}
+
+/// The positions of the cells in a line.
+#[derive(Clone, Copy)]
+struct Columns {
+    group: Option<usize>,
+    topic: usize,
+    partition: usize,
+    offset: usize,
+    /// The number of columns, with those that mean nothing here.
+    count: usize,
+}
+
+impl Columns {
+    /// The columns of a line with `count` cells, in a file without a header.
+    fn unnamed(count: usize, only_group: Option<&str>) -> Result<Columns, String> {
+        match (count, only_group) {
+            (3, Some(_)) => Ok(Columns { group: None, topic: 0, partition: 1, offset: 2, count }),
+            (4, _) => Ok(Columns { group: Some(0), topic: 1, partition: 2, offset: 3, count }),
+            (_, Some(_)) => Err("expected TOPIC,PARTITION,OFFSET".to_owned()),
+            (_, None) => Err("expected GROUP,TOPIC,PARTITION,OFFSET".to_owned()),
+        }
+    }
+
+    /// The columns that a header names.
+    fn named(header: &[String], only_group: Option<&str>) -> Result<Columns, String> {
+        let names = Vec::from_iter(header.iter().map(|cell| column_name(cell)));
+        let find = |spellings: &[&str]| {
+            let mut found = (0..names.len()).filter(|place| spellings.contains(&&*names[*place]));
+            match (found.next(), found.next()) {
+                (Some(one), Some(other)) => Err(format!(
+                    "both '{}' and '{}' may be the column of the {}; remove one",
+                    header[one], header[other], spellings[0]
+                )),
+                (found, _) => Ok(found),
+            }
+        };
+        let missing = |name: &str| format!("the header has no column '{name}'; add or rename one");
+        let require = |spellings: &[&str]| find(spellings)?.ok_or_else(|| missing(spellings[0]));
+        let topic = require(&["topic", "topicname"])?;
+        let partition = require(&PARTITION_NAMES)?;
+        let offset = match find(&["offset", "newoffset", "targetoffset"])? {
+            Some(place) => place,
+            None => require(&["offset", "currentoffset", "committedoffset"])?,
+        };
+        // In the order of `--export`, the first column is the group under any name.
+        let is_exported = (names.len(), topic, partition, offset) == (4, 1, 2, 3);
+        let group = find(&["group", "groupid", "groupname", "consumergroup"])?;
+        let group = group.or_else(|| (is_exported && !names[0].is_empty()).then_some(0));
+        if group.is_none() && only_group.is_none() {
+            return Err(missing("group"));
+        }
+        Ok(Columns { group, topic, partition, offset, count: names.len() })
+    }
+
+    fn row<'a>(
+        self,
+        cells: &'a [String],
+        only_group: Option<&'a str>,
+    ) -> Result<(&'a str, TopicPartition, Offset), String> {
+        if cells.len() > self.count {
+            return Err("there are more cells than the header has columns".to_owned());
+        }
+        let cell = |place: usize| cells.get(place).map_or("", String::as_str);
+        let index = i32::try_from(number("partition", cell(self.partition))?).ok();
+        let index = index.filter(|index| *index >= 0);
+        let index =
+            index.ok_or_else(|| format!("there is no partition {}", cell(self.partition)))?;
+        let offset = Offset(number("offset", cell(self.offset))?);
+        let group = self.group.map(cell).or(only_group).unwrap_or_default();
+        Ok((group, (cell(self.topic).trim().to_owned(), index), offset))
+    }
+}
+
+/// Whether a line names columns. A topic or a group may be called `partition`, but its line has numbers.
+fn is_header(cells: &[String]) -> bool {
+    cells.iter().any(|cell| PARTITION_NAMES.contains(&&*column_name(cell)))
+        && cells.iter().all(|cell| number("cell", cell).is_err())
+}
+
+/// A header's cell without case, spaces and punctuation, such as `newoffset` for `NEW-OFFSET`.
+fn column_name(cell: &str) -> String {
+    cell.to_lowercase().replace(|character: char| !character.is_alphanumeric(), "")
+}
+
+/// `1.2E+05` has lost digits and `1.000` has two meanings, so only `1.0` is read.
+fn number(what: &str, cell: &str) -> Result<i64, String> {
+    let cell = cell.trim();
+    let number = cell.strip_suffix(".0").unwrap_or(cell).parse();
+    number.map_err(|_| format!("the {what} '{cell}' is not a whole number in plain digits"))
 }
 
 /// The cells of each line that has any, with the line's number.
@@ -164,6 +247,35 @@ mod tests {
         ];
         for text in texts {
             assert_eq!(parse(text, None).as_ref(), Ok(&expected), "{}", text.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn the_header_names_the_columns() {
+        let plan = Plan::from([(("t".to_owned(), 1), Offset(5))]);
+        let expected = BTreeMap::from([("g".to_owned(), plan)]);
+        for text in [
+            "topic,offset,partition\nt,5,1",
+            "Topic,Partition,Offset,Comment\nt,1,5,late\nt,1,5",
+            "note;NEW-OFFSET;CURRENT-OFFSET;Group ID;partition;topic\na,b;5;9;g;1;t",
+            "GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET,LAG\ng,t,1,5,9,4",
+            ",topic,partition,offset\n0,t,1,5",
+            "consumer,topic,partition,offset\ng,t,1,5",
+        ] {
+            assert_eq!(parse(text.as_bytes(), Some("g")).as_ref(), Ok(&expected), "{text}");
+        }
+        assert_eq!(parse(b"partition,1,5", Some("g")).unwrap()["g"].len(), 1);
+        for (text, problem) in [
+            ("topic,partition,lag\nt,1,5", "line 1: the header has no column 'offset'"),
+            (
+                "topic,partition,offset,new offset\nt,1,5,6",
+                "line 1: both 'offset' and 'new offset'",
+            ),
+            ("topic,partition,offset\nt,1,5,000", "line 2: there are more cells"),
+            ("t,1,5\nt,1,6", "line 2: an earlier line gives this partition the offset 5"),
+        ] {
+            let refusal = parse(text.as_bytes(), Some("g")).unwrap_err();
+            assert!(refusal.starts_with(problem), "{refusal}");
         }
     }
 

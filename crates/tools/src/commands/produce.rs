@@ -1,12 +1,13 @@
 //! `millrace produce`: lines of standard input become records, with the options of
 //! `kafka-console-producer.sh`.
 
+mod input;
 mod lines;
 mod schemas;
 mod settings;
 
 use std::collections::VecDeque;
-use std::io::{BufRead, BufReader, IsTerminal, Read};
+use std::io::{BufReader, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use millrace_client::{ClientError, ClusterClient, Producer, ProducerOptions, RecordMetadata};
 use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::dialect;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
@@ -23,7 +25,8 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::topic_creation::wait_for_topic;
-use lines::LineReader;
+use input::Lines;
+use lines::{LineReader, refuse_null};
 use schemas::{Encoder, SchemaArgs};
 
 /// The most lines that are read ahead of the producer.
@@ -46,6 +49,10 @@ pub struct ProduceArgs {
     /// A file with line reader properties, as for --property
     #[arg(long, value_name = "FILE")]
     reader_config: Option<PathBuf>,
+    /// Store a key or value that is the word null as data. To write a tombstone instead, use
+    /// --property null.marker=null
+    #[arg(long)]
+    null_is_data: bool,
     /// A producer property, as NAME=VALUE: acks, linger.ms, batch.size, compression.type,
     /// enable.idempotence, max.in.flight.requests.per.connection, buffer.memory, max.block.ms,
     /// request.timeout.ms, delivery.timeout.ms, client.id
@@ -158,6 +165,9 @@ async fn send_lines(
 ) -> Result<(), Failure> {
     let is_typed = std::io::stdin().is_terminal();
     let progress = (!is_typed).then(|| Progress::new("records", None));
+    // Kafka's tool stores the word as text.
+    let is_as_in_kafka = dialect::is_stock() && encoders.is_empty();
+    let refuses_null = !args.null_is_data && !is_as_in_kafka;
     let mut lines = read_ahead();
     for number in 1.. {
         match &progress {
@@ -169,8 +179,15 @@ async fn send_lines(
         if !encoders.is_empty() && reader.is_blank(&line) {
             continue;
         }
-        let mut record = reader.record(&line, number)?;
-        encoders.iter().try_for_each(|encoder| encoder.encode(reader, &mut record, number))?;
+        let mut record = match reader.record(&line, number) {
+            // A blank line has no separator, and holds no record.
+            Err(_) if line.trim_ascii().is_empty() => continue,
+            record => record?,
+        };
+        if refuses_null {
+            refuse_null(&record, number)?;
+        }
+        encoders.iter().try_for_each(|encoder| encoder.encode(&mut record, number))?;
         pending.waiting.push_back(producer.send(&args.topic, record).await?);
         // A person learns of a refused record before the next prompt.
         pending.settle_down_to(if args.sync || is_typed { 0 } else { UNACKNOWLEDGED }).await?;
@@ -227,8 +244,8 @@ impl Pending {
 fn read_ahead() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
     let (sender, receiver) = mpsc::channel(LINES_AHEAD);
     std::thread::spawn(move || {
-        let mut input = BufReader::with_capacity(1 << 16, std::io::stdin().lock());
-        while let Some(line) = next_line(&mut input) {
+        let input = BufReader::with_capacity(1 << 16, std::io::stdin().lock());
+        for line in Lines::new(input) {
             let failed = line.is_err();
             if sender.blocking_send(line.map_err(Failure::from)).is_err() || failed {
                 break;
@@ -236,22 +253,4 @@ fn read_ahead() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
         }
     });
     receiver
-}
-
-/// A line without its end, which may be `\n`, `\r\n` or `\r`, as Java reads lines.
-fn next_line(input: &mut impl BufRead) -> Option<std::io::Result<Vec<u8>>> {
-    let mut line = Vec::new();
-    match input.take(u64::MAX).read_until(b'\n', &mut line) {
-        Ok(0) => None,
-        Ok(_) => {
-            if line.last() == Some(&b'\n') {
-                line.pop();
-                if line.last() == Some(&b'\r') {
-                    line.pop();
-                }
-            }
-            Some(Ok(line))
-        }
-        Err(error) => Some(Err(error)),
-    }
 }

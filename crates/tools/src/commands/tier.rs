@@ -137,9 +137,12 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
         format!("This cluster owns {} now. Partitions that were adopted: {moved}.", store.store);
     output.print(text, &json!({"store": store.store, "adopted": moved}));
     for erasure in erasures.iter().filter(|one| one.completed_at.or(one.cancelled_at).is_none()) {
-        eprintln!(
-            "WARN: erasure {} does not cover the records that were adopted; erase its keys again.",
-            erasure.id
+        let id = erasure.id;
+        output.fail_later(
+            "",
+            format!(
+                "erasure {id} does not cover the records that were adopted; erase its keys again"
+            ),
         );
     }
     refuse_lost(&surveyed)

@@ -209,15 +209,23 @@ impl RecordFormat {
         if self.headers {
             parts.push(self.headers(record)?);
         }
-        for (is_printed, json, bytes, data_type) in [
-            (self.key, texts.key, &record.key, self.key_type),
-            (self.value, texts.value, &record.value, self.value_type),
+        for (name, is_printed, json, bytes, data_type) in [
+            ("key", self.key, texts.key, &record.key, self.key_type),
+            ("value", self.value, texts.value, &record.value, self.value_type),
         ] {
-            match json {
-                _ if !is_printed => {}
-                Some(json) => parts.push(json.into_bytes()),
-                None => parts.push(self.text(bytes.as_deref(), data_type)?),
+            let text = match json {
+                _ if !is_printed => continue,
+                Some(json) => json.into_bytes(),
+                None => self.text(bytes.as_deref(), data_type)?,
+            };
+            // `produce` would copy this as a tombstone. Without `--decode`, the output is Kafka's.
+            if self.schemas.is_some() && bytes.is_some() && text == self.null_literal {
+                return Err(format!(
+                    "its {name} would be printed as '{}', like a missing {name}; choose another text for a missing {name} with `--property null.literal=TEXT`",
+                    text.escape_ascii()
+                ));
             }
+            parts.push(text);
         }
         Ok(parts)
     }

@@ -64,18 +64,6 @@ impl LineReader {
         line.trim_ascii().is_empty() && self.or_null(line).is_some()
     }
 
-    /// Refuses the JSON `null` for a key or value with a schema, unless `null.marker` is set.
-    /// `consume` prints that word both for a tombstone and for a null that a schema has encoded.
-    pub(super) fn check_null(&self, json: &[u8], name: &str, number: u64) -> Result<(), Failure> {
-        let is_null = json.trim_ascii() == b"null";
-        refuse_if(
-            is_null && self.null_marker.is_none(),
-            format_args!(
-                "the {name} null on line {number} is ambiguous: it may mean a record without a {name}, or a null that the schema encodes. Mark a missing {name} with `produce --property null.marker=NULL`, and with `consume --property null.literal=NULL`"
-            ),
-        )
-    }
-
     pub(super) fn record(&self, line: &[u8], number: u64) -> Result<ProducerRecord, Failure> {
         let mut rest = line;
         let mut record = ProducerRecord::default();
@@ -104,12 +92,9 @@ impl LineReader {
         what: &str,
         number: u64,
     ) -> Result<Option<&'a [u8]>, Failure> {
-        let separator_bytes = separator.as_bytes();
-        let found = rest.windows(separator_bytes.len().max(1)).position(|w| w == separator_bytes);
-        match found {
-            Some(place) => {
-                let before = &rest[..place];
-                *rest = &rest[place + separator_bytes.len()..];
+        match split_once(rest, separator) {
+            Some((before, after)) => {
+                *rest = after;
                 Ok(Some(before))
             }
             None if self.ignore_error => Ok(None),
@@ -126,23 +111,52 @@ impl LineReader {
     }
 
     fn headers(&self, text: &[u8], number: u64) -> Result<Vec<(String, Option<Bytes>)>, Failure> {
-        let text = String::from_utf8_lossy(text).into_owned();
         let mut headers = Vec::new();
-        for pair in text.split(self.headers_separator.as_str()) {
-            match pair.split_once(self.headers_key_separator.as_str()) {
-                Some((name, value)) => {
-                    headers.push((name.to_owned(), self.or_null(value.as_bytes())));
-                }
-                None if self.ignore_error => headers.push((pair.to_owned(), None)),
+        let mut rest = Some(text);
+        while let Some(text) = rest {
+            let parts = split_once(text, &self.headers_separator);
+            let pair = parts.map_or(text, |(pair, _)| pair);
+            rest = parts.map(|(_, after)| after);
+            let (name, value) = match split_once(pair, &self.headers_key_separator) {
+                Some((name, value)) => (name, self.or_null(value)),
+                None if self.ignore_error => (pair, None),
                 None => {
                     return Err(Failure::new(format!(
-                        "No header key separator found in pair '{pair}' on line number {number}"
+                        "No header key separator found in pair '{}' on line number {number}",
+                        String::from_utf8_lossy(pair)
                     )));
                 }
-            }
+            };
+            let not_text = |_| {
+                Failure::new(format!(
+                    "the name of a header on line {number} is not UTF-8; convert the input to UTF-8"
+                ))
+            };
+            headers.push((str::from_utf8(name).map_err(not_text)?.to_owned(), value));
         }
         Ok(headers)
     }
+}
+
+/// Refuses a key or value that is the word `null`, which `consume` prints where a record has none.
+/// Stored as data, it would turn a tombstone into a value. The word is gone if it is the `null.marker`.
+pub(super) fn refuse_null(record: &ProducerRecord, number: u64) -> Result<(), Failure> {
+    for (name, part) in [("key", &record.key), ("value", &record.value)] {
+        refuse_if(
+            part.as_ref().is_some_and(|part| part.trim_ascii() == b"null"),
+            format_args!(
+                "the {name} null on line {number} is ambiguous: `consume` prints it for a record without a {name}. To write such a record, add `--property null.marker=null`; to store null as data, add `--null-is-data`"
+            ),
+        )?;
+    }
+    Ok(())
+}
+
+/// What stands before and after the first `separator`.
+fn split_once<'a>(bytes: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let mut windows = bytes.windows(separator.len().max(1));
+    let place = windows.position(|window| window == separator.as_bytes())?;
+    Some((&bytes[..place], &bytes[place + separator.len()..]))
 }
 
 #[cfg(test)]
@@ -175,6 +189,16 @@ mod tests {
     fn a_missing_separator_names_the_line() {
         let failure = reader(&["parse.key=true"]).unwrap().record(b"alone", 7).unwrap_err();
         assert_eq!(failure.message, "No key separator found on line number 7: 'alone'");
+    }
+
+    #[test]
+    fn the_values_of_headers_stay_bytes() {
+        let reader = reader(&["parse.headers=true"]).unwrap();
+        let headers = reader.record(b"a:\xfc,b:c:d\tv", 1).unwrap().headers;
+        let header = |name: &str, value| (name.to_owned(), Some(Bytes::from_static(value)));
+        assert_eq!(headers, [header("a", &b"\xfc"[..]), header("b", b"c:d")]);
+        let refusal = reader.record(b"\xfc:a\tv", 3).unwrap_err().message;
+        assert!(refusal.contains("line 3 is not UTF-8"), "{refusal}");
     }
 
     #[test]

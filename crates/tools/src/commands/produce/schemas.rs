@@ -6,8 +6,6 @@ use millrace_client::{ClusterClient, ProducerRecord};
 use millrace_command_support::failure::Failure;
 use millrace_decode::SchemaId;
 
-use super::lines::LineReader;
-
 #[derive(Args, Debug)]
 pub(super) struct SchemaArgs {
     /// Read values as JSON, and encode them with this schema from the registry: latest, a version,
@@ -90,16 +88,10 @@ impl SchemaArgs {
 
 impl Encoder {
     /// Replaces the JSON in the record of line `number`. Null stays null.
-    pub(super) fn encode(
-        &self,
-        reader: &LineReader,
-        record: &mut ProducerRecord,
-        number: u64,
-    ) -> Result<(), Failure> {
+    pub(super) fn encode(&self, record: &mut ProducerRecord, number: u64) -> Result<(), Failure> {
         let part = if self.part == RecordPart::Key { &mut record.key } else { &mut record.value };
         let Some(bytes) = part else { return Ok(()) };
         let name = self.part.name();
-        reader.check_null(bytes, name, number)?;
         let encoded = self.json.encode(bytes);
         *bytes = encoded.map_err(|why| {
             Failure::new(format!("the {name} on line {number} {why}{}", self.advice))

@@ -77,9 +77,12 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
         cluster.alter_configs(ConfigKind::Topic, &letters, &enable).await.map_err(&failed)?;
     }
     if let Err(error) = Box::pin(keep_as_much(cluster, name, &letters)).await {
-        eprintln!(
-            "WARN: {letters} may keep less data than {name}; compare their max.message.bytes and \
-             retention: {error}"
+        output.fail_later(
+            "",
+            format!(
+                "cannot raise max.message.bytes and the retention of {letters} to those of {name}, \
+                 so dead letters may be lost; fix the cause, and run this command again: {error}"
+            ),
         );
     }
     cluster.alter_configs(ConfigKind::Group, name, &changes).await.map_err(&failed)?;
