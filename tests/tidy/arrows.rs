@@ -108,7 +108,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["decode", "model", "protocol", "security", "host"]),
-    ("command-support", &["client", "model", "protocol", "security", "host"]),
+    ("command-support", &["schemas", "client", "model", "protocol", "security", "host"]),
     (
         "tools",
         &[

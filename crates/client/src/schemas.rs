@@ -79,10 +79,14 @@ impl RecordPart {
         if self == RecordPart::Key { "key" } else { "value" }
     }
 
+    /// The name of the header in which a record names the schema of this part.
+    pub fn header_name(self) -> &'static str {
+        if self == RecordPart::Key { "__key_schema_id" } else { "__value_schema_id" }
+    }
+
     /// The header in which a record names the schema of this part.
     pub fn schema_header(self, record: &ConsumerRecord) -> Option<&(String, Option<Bytes>)> {
-        let name = if self == RecordPart::Key { "__key_schema_id" } else { "__value_schema_id" };
-        record.headers.iter().rfind(|(known, _)| known == name)
+        record.headers.iter().rfind(|(known, _)| known == self.header_name())
     }
 
     /// The subject that serializers use by default.

@@ -19,6 +19,7 @@ pub mod output;
 pub mod progress;
 pub mod properties;
 pub mod recover;
+pub mod schema_check;
 pub mod share_support;
 pub mod stop;
 pub mod table;

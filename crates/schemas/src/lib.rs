@@ -6,11 +6,13 @@
 //! - [`decide()`] answers a [`Question`] from a copy, on any thread. That is mostly a [`Call`] of the REST
 //!   interface, whose [`Route`] says what right it needs.
 //! - [`validation`] checks produced records, and a [`Survey`] the topic of another registry.
+//! - A [`Side`] compares what an id means in two registries.
 //!
 //! The crate `decode` knows the three formats.
 
 mod annotation;
 mod cache;
+mod comparison;
 mod decide;
 pub mod limits;
 mod question;
@@ -29,6 +31,7 @@ pub mod validation;
 mod tests;
 
 pub use cache::Cache;
+pub use comparison::{Mismatch, Side};
 pub use decide::{Circumstances, Decision, decide};
 pub use millrace_decode::SchemaId;
 pub use question::{Answer, Call, Question, Reply, Rights, Sources};

@@ -135,6 +135,11 @@ impl Registry {
         self.highest_ids.get(context).copied().unwrap_or(0)
     }
 
+    /// The highest id of all contexts; `None` if the registry never had a schema.
+    pub(crate) fn highest_id_anywhere(&self) -> Option<i32> {
+        self.highest_ids.values().copied().max()
+    }
+
     /// The id for a new schema. After a loss, a context that seems new may have had ids.
     pub(crate) fn next_id(&self, context: &str) -> Option<i32> {
         let own = self.own_config("");
@@ -182,6 +187,14 @@ impl Registry {
         );
         found.sort_by_key(|version| version.is_deleted);
         found
+    }
+
+    /// The versions with an id in the first context in which the subject has that id, or else in the subject's context.
+    pub(crate) fn uses_of_id(&self, id: i32, subject: &Subject) -> Vec<&Version> {
+        let is_plain = subject.context.is_empty();
+        let mut everywhere = self.with_id_anywhere(id).take_while(|_| is_plain);
+        let namesake = everywhere.find(|version| version.subject.name == subject.name);
+        self.with_id(&namesake.map_or(subject, |version| &version.subject).context, id)
     }
 
     /// The versions with this id, by context and subject.

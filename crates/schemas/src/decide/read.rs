@@ -65,18 +65,10 @@ impl<'a> Draft<'a> {
                 parse_guid(item).into_iter().flat_map(|guid| self.registry.with_guid(guid)),
             )
         } else {
-            item.parse().map(|id| self.uses_of_id(id, &hint)).unwrap_or_default()
+            item.parse().map(|id| self.registry.uses_of_id(id, &hint)).unwrap_or_default()
         };
         found.sort_by_key(|version| version.subject.name != hint.name);
         if found.is_empty() { Err(no_schema(item)) } else { Ok(found) }
-    }
-
-    /// The versions with an id in the first context in which the subject has that id, or else in the subject's context.
-    fn uses_of_id(&self, id: i32, subject: &Subject) -> Vec<&'a Version> {
-        let is_plain = subject.context.is_empty();
-        let mut everywhere = self.registry.with_id_anywhere(id).take_while(|_| is_plain);
-        let namesake = everywhere.find(|version| version.subject.name == subject.name);
-        self.registry.with_id(&namesake.map_or(subject, |version| &version.subject).context, id)
     }
 
     /// The first of these versions that the caller may read.
