@@ -44,6 +44,8 @@ pub struct Described {
 /// All settings of a topic.
 pub fn topic(broker: &Settings, own: &Properties) -> Vec<Described> {
     let rows = properties(Scope::Topic).filter(|row| !row.internal || own.contains_key(row.name));
+    // Tools would copy the restore time to other topics, or report it as a difference.
+    let rows = rows.filter(|row| row.name != topic::MILLRACE_RESTORE_TIME_MS.name);
     let describe = |row: &Property| {
         // Kafka leaves out the values that come before the first one of the nearest synonym.
         let inherited = broker_synonyms(broker, &row.synonyms).into_iter();

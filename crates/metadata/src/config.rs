@@ -16,6 +16,8 @@ pub mod names {
     pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
     /// Whether a topic's tier may be disabled, which deletes it.
     pub const REMOTE_LOG_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+    /// When a topic was restored from a backup. It is stored like a setting, but never described or copied.
+    pub const RESTORE_TIME: &str = "millrace.restore.time.ms";
     /// Kafka's setting of a topic; 1 means fsync.
     pub const FLUSH_MESSAGES: &str = "flush.messages";
     /// Kafka's setting of a broker; 1 means fsync.

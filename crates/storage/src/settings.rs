@@ -59,6 +59,8 @@ pub struct LogSettings {
     /// `retention.ms`: a segment is deleted when all its records are older; a negative value keeps
     /// all.
     pub retention_ms: i64,
+    /// When the topic was restored from a backup, or [`Timestamp::NONE`]. For retention by time, no record is older.
+    pub restored_at: Timestamp,
     /// `retention.bytes`: the oldest segments beyond this size are deleted; a negative value keeps
     /// all.
     pub retention_bytes: i64,
@@ -106,7 +108,8 @@ impl LogSettings {
         if !self.delete || self.retention_ms < 0 {
             return NEVER;
         }
-        Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+        let from = newest.max(self.restored_at);
+        Timestamp(from.get().saturating_add(self.retention_ms).saturating_add(1))
     }
 
     /// Whether the tier, if there is one, lets retention delete the records before `end`.
@@ -205,6 +208,7 @@ impl Default for LogSettings {
             compact: false,
             is_compacted_elsewhere: false,
             retention_ms: 604_800_000,
+            restored_at: Timestamp::NONE,
             retention_bytes: -1,
             min_cleanable_ppm: 500_000,
             min_compaction_lag_ms: 0,

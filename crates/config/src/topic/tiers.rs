@@ -1,6 +1,6 @@
 //! The settings of a tiered topic that depend on each other (Kafka class `LogConfig`).
 
-use millrace_model::TierSettings;
+use millrace_model::{TierSettings, Timestamp};
 
 use super::{TopicOverrides, get, text};
 use crate::keys::topic;
@@ -23,15 +23,18 @@ pub struct TierLimits {
     pub copy_lag: i64,
 }
 
-/// The settings of the tier of a topic that has `own` values.
-pub fn tier_settings(broker: &Settings, own: &TopicOverrides) -> TierSettings {
+/// The settings of the tier of a topic that has `own` values. Until one retention period after a restore has passed
+/// at `now`, the tier has no limit of time.
+pub fn tier_settings(broker: &Settings, own: &TopicOverrides, now: Timestamp) -> TierSettings {
     let policies = text(broker, own, topic::CLEANUP_POLICY);
     let deletes = policies.split(',').any(|policy| policy == "delete");
     let ms = TierLimits::ms(broker, own);
     let bytes = TierLimits::bytes(broker, own);
+    let restored_ms: i64 = get(broker, own, topic::MILLRACE_RESTORE_TIME_MS);
+    let is_newly_restored = restored_ms >= 0 && now.get() <= restored_ms.saturating_add(ms.total);
     TierSettings {
         copy_disabled: get(broker, own, topic::REMOTE_LOG_COPY_DISABLE),
-        retention_ms: if deletes { ms.total } else { -1 },
+        retention_ms: if deletes && !is_newly_restored { ms.total } else { -1 },
         retention_bytes: if deletes { bytes.total } else { -1 },
         copy_lag_ms: ms.copy_lag,
         copy_lag_bytes: bytes.copy_lag,

@@ -10,6 +10,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use super::internal_topics;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
+use crate::feature::{RECORDS_FEATURE, RELEASE_0_6};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -125,6 +126,8 @@ pub fn replace_configs(
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
     change_all(image, rules, changes, validate_only, |_, known, settings| {
         let deleted = known.keys().filter(|name| !settings.contains_key(*name));
+        // No client sees the restore time, so none can list it to keep it.
+        let deleted = deleted.filter(|name| *name != names::RESTORE_TIME);
         let deleted = deleted.map(|name| (name.clone(), None));
         let set = settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         Ok(set.chain(deleted).collect())
@@ -210,8 +213,22 @@ impl Draft {
             internal_topics::check_settings(&resource.name, &known, &settings)?;
             self.check_tier_settings(&resource.name, &settings)?;
             self.check_schema_settings(&resource.name, &settings)?;
+            self.check_restore_time(&settings)?;
         }
         Ok(records)
+    }
+
+    /// Refuses a restore time while a node of release 0.5.0 may join, which would delete the restored records.
+    fn check_restore_time(&self, settings: &Settings) -> Result<(), Refusal> {
+        if self.image.is_release_0_6_finalized() || !settings.contains_key(names::RESTORE_TIME) {
+            return Ok(());
+        }
+        let why = format!(
+            "The setting {} needs a finalized upgrade; run: millrace features upgrade --feature \
+             {RECORDS_FEATURE}={RELEASE_0_6}",
+            names::RESTORE_TIME
+        );
+        refuse(ErrorCode::UnsupportedVersion, why)
     }
 }
 

@@ -27,6 +27,24 @@ fn set(value: &str) -> ConfigOp {
 }
 
 #[test]
+fn a_restore_time_needs_level_11_and_outlasts_a_replacement_of_all_settings() {
+    let name = "millrace.restore.time.ms";
+    let at_level = |level| {
+        let record = Record::FeatureLevel { name: feature_names::RECORDS.into(), level };
+        after(&sharing_states(&image()), vec![record])
+    };
+    let ops = [(name, set("77")), ("retention.ms", set("5"))];
+    assert_eq!(
+        alter(&at_level(10), topic(), &ops).unwrap_err().code,
+        ErrorCode::UnsupportedVersion
+    );
+    let image = alter(&at_level(11), topic(), &ops).unwrap();
+    let decision = replace_configs(&image, &AnyConfig, &[(topic(), BTreeMap::new())], false);
+    let image = after(&image, decision.records);
+    assert_eq!([name, "retention.ms"].map(|name| image.config(&topic(), name)), [Some("77"), None]);
+}
+
+#[test]
 fn values_are_set_deleted_added_and_taken() {
     let check = |ops: &[ConfigOp], value: Option<&str>| {
         let mut image = image();

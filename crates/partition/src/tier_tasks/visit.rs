@@ -84,7 +84,7 @@ pub(super) fn settings_of(
     id: PartitionId,
 ) -> Option<TierSettings> {
     let own = configs_of(image, &Resource::topic(&image.topic(id.topic)?.name));
-    Some(tier_settings(&node.config().settings, own))
+    Some(tier_settings(&node.config().settings, own, node.store.trusted_time()))
 }
 
 /// Whether a closed segment is due at any age.

@@ -2,6 +2,7 @@
 //! answers (TIER-3).
 
 use millrace_config::configs_of;
+use millrace_config::topic::MILLRACE_RESTORE_TIME_MS;
 use millrace_metadata::decide::TierChange;
 use millrace_metadata::{Image, Resource};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId, Tier};
@@ -73,10 +74,12 @@ impl<'a> Change<'a> {
     ) -> Result<Change<'a>, TierError> {
         let image = node.image();
         let topic = image.topic(tier.id.topic).ok_or(TierError::Changed)?;
+        let mut settings = configs_of(&image, &Resource::topic(&topic.name)).clone();
+        settings.remove(MILLRACE_RESTORE_TIME_MS.name);
         let facts = TopicFacts {
             name: topic.name.to_string(),
             partition_count: topic.partitions,
-            settings: Vec::from_iter(configs_of(&image, &Resource::topic(&topic.name)).clone()),
+            settings: Vec::from_iter(settings),
         };
         let mut draft = Draft::begin(&tiers.remote, source, epoch, facts).await?;
         if image.has_store_owners() {

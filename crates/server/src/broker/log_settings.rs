@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_config::topic::{self, TierLimits, TopicOverrides};
 use millrace_config::{BudgetPlan, Config, Settings, broker, millis_or_zero, unless_negative};
-use millrace_model::{Durability, SchemaChecks, SubjectStrategy};
+use millrace_model::{Durability, SchemaChecks, SubjectStrategy, Timestamp};
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
@@ -27,6 +27,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     let is_tiered: bool = topic::get(settings, own, topic::REMOTE_STORAGE_ENABLE);
     let is_copy_disabled: bool = topic::get(settings, own, topic::REMOTE_LOG_COPY_DISABLE);
     let limit = |limits: TierLimits| if is_tiered { limits.local } else { limits.total };
+    let restored_at = Timestamp(topic::get(settings, own, topic::MILLRACE_RESTORE_TIME_MS));
     LogSettings {
         tier: None,
         keeps_expired: false,
@@ -60,6 +61,8 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         // A default of the broker may have changed since the tier was enabled.
         compact: has_policy("compact") && !is_tiered,
         retention_ms: limit(TierLimits::ms(settings, own)),
+        // A tiered log deletes only local copies, and its tier keeps the restored records.
+        restored_at: if is_tiered { Timestamp::NONE } else { restored_at },
         retention_bytes: limit(TierLimits::bytes(settings, own)),
         min_cleanable_ppm: parts_per_million(topic::get(
             settings,

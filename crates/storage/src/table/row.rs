@@ -123,7 +123,10 @@ pub(crate) fn settings_mark(settings: &LogSettings) -> u32 {
         settings.min_compaction_lag_ms,
         settings.max_compaction_lag_ms,
     ];
-    let mark = crc32c::crc32c(values.map(i64::to_be_bytes).as_flattened());
+    let mut mark = crc32c::crc32c(values.map(i64::to_be_bytes).as_flattened());
+    if settings.restored_at != Timestamp::NONE {
+        mark = crc32c::crc32c_append(mark, &settings.restored_at.get().to_be_bytes());
+    }
     let Some(tier) = &settings.tier else { return mark };
     let values = [tier.start.get(), tier.end.get(), settings.segment_ms];
     crc32c::crc32c_append(mark, values.map(i64::to_be_bytes).as_flattened())

@@ -41,6 +41,7 @@ const BY_LOGS: &[(&str, &str, Seen)] = &[
     ("message.timestamp.type", "LogAppendTime", |s| format!("{:?}", s.timestamp_type)),
     ("millrace.durability", "page-cache", |s| s.durability.to_string()),
     ("millrace.key.index", "true", |s| s.key_index.to_string()),
+    ("millrace.restore.time.ms", "77", |s| s.restored_at.get().to_string()),
     ("min.cleanable.dirty.ratio", "0.7", |s| s.min_cleanable_ppm.to_string()),
     ("min.compaction.lag.ms", "77", |s| s.min_compaction_lag_ms.to_string()),
     ("preallocate", "true", |s| s.preallocate.to_string()),
@@ -173,13 +174,27 @@ fn a_property_of_a_tiered_topic_reaches_its_log_or_its_tier() {
     let seen = |pairs: &[(&str, &str)]| {
         let own = checked(&config, pairs).unwrap_or_else(|why| panic!("{pairs:?}: {why}"));
         let log = log_settings(&config.settings, &own);
-        let tier = tier_settings(&config.settings, &own);
+        let tier = tier_settings(&config.settings, &own, Timestamp(0));
         format!("{} {} {tier:?}", log.retention_ms, log.retention_bytes)
     };
     let tiered = ("remote.storage.enable", "true");
     for property in BY_TIERS {
         assert_ne!(seen(&[tiered]), seen(&[tiered, *property]), "{property:?} changes nothing");
     }
+}
+
+#[test]
+fn a_restored_tier_has_no_limit_of_time_for_one_retention_period() {
+    let config = Config::parse(NODE).expect("the properties are right");
+    let own = [
+        ("remote.storage.enable", "true"),
+        ("retention.ms", "50"),
+        ("millrace.restore.time.ms", "1000"),
+    ];
+    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let limit = |now| tier_settings(&config.settings, &own, Timestamp(now)).retention_ms;
+    assert_eq!([limit(999), limit(1050), limit(1051)], [-1, -1, 50]);
+    assert_eq!(log_settings(&config.settings, &own).restored_at, Timestamp::NONE);
 }
 
 #[test]
