@@ -8,6 +8,7 @@ mod history;
 mod interrupted;
 mod losses;
 mod parts;
+mod retention;
 
 use std::process::Command;
 use std::time::Duration;

@@ -150,7 +150,7 @@ def test_a_restore_brings_the_registry_back(nodes: list[Node], alone: Node, tmp_
     again = f"restore {tmp_path}/backup --replication-factor 1"
     assert "schemas adopt --undo" in alone.tool(again, status=1)
     notes = alone.notes(f"{again} --topic saved --rename saved=other --dry-run")
-    assert "other has schema validation" in notes and "_schemas is not restored" in notes
+    assert "other has schema validation" in notes and "WARN" not in notes
     alone.tool("schemas adopt --undo")
     alone.tool("topics --delete --topic _schemas")
     alone.tool(again)

@@ -48,8 +48,11 @@ pub const REREAD_BYTES: u64 = 128 << 20;
 /// For how many days pruning spares the snapshots before a deletion, unless an option says otherwise.
 pub const KEEP_LOST_DAYS: u32 = 30;
 
-/// The topics that a message about a loss names.
+/// The topics that a message about lost or expiring records names.
 pub const MAX_NAMED_TOPICS: usize = 5;
 
 /// The gaps of one partition that a manifest notes. A topic that was compacted once has millions.
 pub const MAX_NOTED_GAPS: usize = 64;
+
+/// The risks of one kind that the refusal of a restore names.
+pub const MAX_NAMED_RISKS: usize = 20;

@@ -7,9 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_client::admin::acls::PatternType;
+use millrace_model::ResourceKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::erasures::Erasures;
+use crate::identity::LastingIds;
 use crate::limits::{MAX_NOTED_GAPS, MAX_OFFSET};
 use crate::selection::StateKind;
 
@@ -30,6 +34,9 @@ pub type Inherited = BTreeMap<String, (String, String)>;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
     pub cluster_id: String,
+    /// Earlier versions did not write this field.
+    #[serde(default, skip_serializing_if = "LastingIds::is_empty")]
+    pub lasting_ids: LastingIds,
     /// When the backup began, in milliseconds since 1970.
     pub began_ms: i64,
     #[serde(deserialize_with = "sharing::read_topics")]
@@ -44,6 +51,10 @@ pub struct Manifest {
     /// What older snapshots have and this one lacks. Earlier versions did not write this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub losses: Option<Vec<Loss>>,
+    /// The latest erasures of topics that the snapshot lacks and an older one may have. Earlier versions did not
+    /// write this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub other_erasures: Erasures,
 }
 
 /// What one snapshot was the last to have.
@@ -160,7 +171,7 @@ pub struct Quota {
 }
 
 /// One rule, with the codes of Kafka's protocol.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Acl {
     pub resource_type: i8,
     pub resource_name: String,
@@ -169,6 +180,18 @@ pub struct Acl {
     pub host: String,
     pub operation: i8,
     pub permission: i8,
+}
+
+impl Acl {
+    /// Whether the rule applies to the topic with this name.
+    pub fn covers_topic(&self, name: &str) -> bool {
+        self.resource_type == ResourceKind::Topic.code()
+            && if self.pattern_type == PatternType::Prefixed as i8 {
+                name.starts_with(&self.resource_name)
+            } else {
+                self.resource_name == name || self.resource_name == "*"
+            }
+    }
 }
 
 impl Manifest {
@@ -226,7 +249,7 @@ impl Manifest {
 
     /// The files of all partitions.
     pub fn files(&self) -> impl Iterator<Item = &DataFile> {
-        self.partitions().flat_map(|(_, _, saved)| &saved.files)
+        self.topics.values().flat_map(Topic::files)
     }
 
     /// The files of all partitions, to be changed.
@@ -245,6 +268,15 @@ impl Manifest {
             StateKind::Quotas => !self.quotas.is_empty(),
             StateKind::Acls => !self.acls.is_empty(),
         }
+    }
+
+    /// The latest erasure of each topic when the backup began.
+    pub fn into_erasures(self) -> Erasures {
+        let mut all = self.other_erasures;
+        all.extend(
+            self.topics.into_iter().filter_map(|(name, topic)| Some((name, topic.erasure?))),
+        );
+        all
     }
 
     /// The size of all files.
@@ -275,6 +307,11 @@ impl Topic {
     pub fn value(&self, name: &str) -> &str {
         let inherited = self.inherited.get(name).map(|(value, _)| value);
         self.settings.get(name).or(inherited).map_or("", String::as_str)
+    }
+
+    /// The files of all partitions.
+    pub fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.partitions.iter().flat_map(|saved| &saved.files)
     }
 
     /// Whether compaction changes old batches.

@@ -1,12 +1,15 @@
 //! `millrace restore`: brings a snapshot back, each record at its offset.
 //!
-//! Brokers, topics, groups and the sizes of files are checked before the first change. Each later step
-//! can be repeated. Quotas and ACLs come last, because they may hold this client back.
+//! Brokers, topics, groups, the sizes of files and the `risks` are checked before the first change. Each later
+//! step can be repeated. Quotas and ACLs come last, because they may hold this client back.
 
 mod layout;
 mod partition;
+mod permissions;
 mod positions;
 mod rename;
+mod retention;
+mod risks;
 mod topic;
 
 use std::collections::BTreeSet;
@@ -19,7 +22,6 @@ use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
 use millrace_command_support::share_support::DEAD_LETTER_TOPIC;
-use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{Timestamp, set_of};
 use serde_json::json;
 
@@ -29,8 +31,9 @@ use crate::manifest::{Loss, Manifest};
 use crate::retry::cannot;
 use crate::selection::{Pattern, Selection, StateKind, or_skip};
 use crate::store::StoreArguments;
-use crate::{access, erasures, groups, leader, loss, settings};
+use crate::{access, groups, leader, loss, settings};
 use rename::Rename;
+use risks::Origin;
 use topic::Target;
 
 /// The arguments of `millrace restore`.
@@ -63,6 +66,10 @@ pub struct RestoreArgs {
     /// A setting for all restored topics, overriding the value in the backup; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     config: Vec<String>,
+    /// Restore even if erased keys come back, schema ids mean other schemas here, or a topic loses
+    /// the protection of its ACLs
+    #[arg(long)]
+    force: bool,
     /// Only check that the restore can begin
     #[arg(long)]
     dry_run: bool,
@@ -92,31 +99,26 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     }
     args.rename.iter().for_each(|rename| rename.warn(&manifest));
     groups::complete_queues(&mut manifest);
-    let omits_schemas = manifest.topics.contains_key(SCHEMAS) && !args.selection.has_topic(SCHEMAS);
+    let origin = Origin::of(snapshot, &manifest, args);
     narrow(&mut manifest, args)?;
     let cluster = &args.bootstrap.cluster("restore")?;
-    if omits_schemas && !args.groups_only && !Box::pin(is_saved_cluster(cluster, &manifest)).await?
-    {
-        eprintln!(
-            "Note: _schemas is not restored. Records with a schema id are read correctly only with \
-             the registry of the saved cluster, or a copy of it."
-        );
-    }
-    let mut erased = Vec::new();
-    if !args.groups_only {
-        erased = Box::pin(later_erasures(cluster, archive, snapshot, &manifest)).await?;
-    }
     rename::apply(&mut manifest, &args.rename)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output
         .line(format!("Snapshot {snapshot} of cluster {}, from {began}.", manifest.cluster_id));
-    erased.iter().for_each(|warning| eprintln!("WARN: {warning}."));
     if !args.groups_only {
         Box::pin(settings::fit_to_cluster(cluster, &mut manifest))
             .await
             .map_err(or_skip("settings"))?;
     }
+    if !args.wants(StateKind::Settings) {
+        let dropped = Box::pin(settings::drop_configured_groups(cluster, &mut manifest)).await;
+        dropped.map_err(or_skip("groups"))?;
+    }
     let complete = Box::pin(prepare(args, cluster, archive, &mut manifest)).await?;
+    Box::pin(retention::check(cluster, &manifest)).await?;
+    let risks = Box::pin(origin.risks(cluster, archive, &manifest, &args.rename)).await?;
+    risks.accept(args.force)?;
     targets(cluster, archive, &manifest).for_each(|target| target.warn());
     if !args.dry_run {
         Box::pin(write(cluster, archive, &manifest)).await.map_err(|why| {
@@ -135,7 +137,7 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         &json!({
             "snapshot": snapshot, "topics": topics, "groups": groups, "acls": acls, "bytes": bytes,
             "complete_before": complete, "not_saved": manifest.not_saved, "dry_run": args.dry_run,
-            "erased_since": erased,
+            "erased_since": risks.erasures,
         }),
     );
     Ok(())
@@ -146,31 +148,6 @@ impl RestoreArgs {
         let is_whole_cluster = !self.selection.names_topics() && !self.groups_only;
         self.selection.has(part) && (part == StateKind::Groups || is_whole_cluster)
     }
-}
-
-/// Words the erasures since the snapshot `number` that the newest snapshot knows, or the cluster if it is the saved one.
-async fn later_erasures(
-    cluster: &ClusterClient,
-    archive: &Archive,
-    number: u32,
-    manifest: &Manifest,
-) -> Result<Vec<String>, Failure> {
-    let mut later = erasures::Erasures::new();
-    if let Some(newest) = archive.snapshots().await?.pop().filter(|newest| *newest > number)
-        && let Ok(newest) = archive.manifest_or_damage(newest).await?
-    {
-        later.extend(
-            newest.topics.into_iter().filter_map(|(name, topic)| Some((name, topic.erasure?))),
-        );
-    }
-    if is_saved_cluster(cluster, manifest).await? {
-        later.extend(erasures::of_cluster(cluster).await?);
-    }
-    Ok(erasures::warnings(manifest, &later))
-}
-
-async fn is_saved_cluster(cluster: &ClusterClient, manifest: &Manifest) -> Result<bool, Failure> {
-    Ok(cluster.refresh(Some(&[]), false).await?.cluster_id.as_ref() == Some(&manifest.cluster_id))
 }
 
 /// Fails if the newest snapshot lacks something that the options ask for and an older one has.
@@ -215,14 +192,17 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
         |id: &str| args.group.is_empty() || args.group.iter().any(|pattern| pattern.matches(id));
     manifest.groups.retain(|id, _| args.wants(StateKind::Groups) && is_chosen(id));
     groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
-    let skips_settings = !args.wants(StateKind::Settings);
-    for id in positions::queues_with_dead_letters(manifest).filter(|_| skips_settings) {
-        eprintln!(
-            "Note: the settings of queue {id} are not restored. It drops its dead letters unless \
-             the cluster has its {DEAD_LETTER_TOPIC}."
-        );
+    if !selection.has(StateKind::Settings) {
+        for id in positions::queues_with_dead_letters(manifest) {
+            eprintln!(
+                "Note: --skip settings leaves out the settings of queue {id}. It drops its dead \
+                 letters unless the cluster has its {DEAD_LETTER_TOPIC}."
+            );
+        }
+        manifest.settings.clear();
+    } else if !args.wants(StateKind::Settings) {
+        settings::keep_those_of_queues(manifest);
     }
-    manifest.settings.retain(|_, _| args.wants(StateKind::Settings));
     manifest.quotas.retain(|_| args.wants(StateKind::Quotas));
     manifest.acls.retain(|_| args.wants(StateKind::Acls));
     manifest.not_saved.retain(|_| !selection.names_topics() && !args.groups_only);

@@ -22,6 +22,7 @@ use millrace_command_support::progress::Progress;
 use serde_json::json;
 
 use crate::archive::{Archive, run_prefix};
+use crate::identity::{Identity, Kinship, Overview};
 use crate::inventory::Inventory;
 use crate::limits::KEEP_LOST_DAYS;
 use crate::manifest::{Loss, Manifest};
@@ -34,7 +35,7 @@ use stages::Stages;
 use topics::Previous;
 
 /// The options that mean nothing when an archive is only read.
-const OF_SAVING: [&str; 10] = [
+const OF_SAVING: [&str; 11] = [
     "topic",
     "exclude",
     "skip",
@@ -42,6 +43,7 @@ const OF_SAVING: [&str; 10] = [
     "keep",
     "keep_lost_days",
     "accept_loss",
+    "same_cluster",
     "positions_topic",
     "schemas_topic",
     "transaction_wait_ms",
@@ -70,6 +72,9 @@ pub struct BackupArgs {
     /// are not kept for that data
     #[arg(long)]
     accept_loss: bool,
+    /// Confirm that the earlier snapshots are of this cluster, if the command cannot tell
+    #[arg(long)]
+    same_cluster: bool,
     #[command(flatten)]
     stages: Stages,
     /// How long to wait for transactions that are open when the backup starts
@@ -91,7 +96,7 @@ pub struct BackupArgs {
 /// Runs the command to its end.
 ///
 /// # Errors
-/// If no snapshot was added, old ones could not be deleted, or a checked file is damaged.
+/// If no snapshot was added, it lacks topics that the user may not describe, old ones could not be deleted, or a checked file is damaged.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     millrace_command_support::block_on(Box::pin(async {
         let archive = Archive::open(&args.place)?;
@@ -107,25 +112,23 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
 async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("backup")?;
     let began_ms = cluster.host().clock.wall().get();
-    let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+    let Overview { identity, topics: names, hidden_topics } =
+        Box::pin(Overview::of(cluster)).await?;
     let _lock = archive.store.lock()?;
     let snapshots = archive.snapshots().await?;
-    let (built_on, mut previous) = previous(args, archive, &snapshots, &cluster_id).await?;
+    let (built_on, mut previous) = previous(args, archive, &snapshots, &identity).await?;
     let mut losses = loss::standing(archive, &snapshots, built_on, &previous.manifest).await?;
-    let (names, hidden) = topics::names(cluster).await?;
     args.selection.check(&Vec::from_iter(names.iter().map(String::as_str)), "the cluster")?;
     if !args.full {
         let inventory = Inventory::of(archive).await?;
         previous.faults = Some(inventory.examine(archive, &mut previous.manifest, began_ms).await?);
     }
     let snapshot = snapshots.last().map_or(1, |last| last.saturating_add(1));
-    let mut manifest = Manifest { cluster_id, began_ms, ..Manifest::default() };
+    let Identity { cluster_id, lasting_ids, .. } = identity;
+    let mut manifest = Manifest { cluster_id, lasting_ids, began_ms, ..Manifest::default() };
     save_parts(cluster, &args.selection, &mut manifest).await?;
-    if hidden > 0 {
-        manifest
-            .not_saved
-            .push(format!("{hidden} topic(s) that the backup's user may not describe"));
-    }
+    let omission = omission(hidden_topics);
+    manifest.not_saved.extend(omission.clone());
     let id = cluster.host().random.u64();
     let run = Run {
         archive,
@@ -147,6 +150,8 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         run.journal.write(archive).await;
     }
     manifest.topics = topics?;
+    manifest.other_erasures.clone_from(&run.erasures);
+    manifest.other_erasures.retain(|name, _| !manifest.topics.contains_key(name));
     let new_bytes = run.bytes.get();
     let truncated = Box::pin(truncated_topics(cluster, run, &previous.manifest)).await?;
     groups::retain(&mut manifest.groups, &|topic, index| {
@@ -166,12 +171,45 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     if let Err(why) = journal::clear(archive, snapshot).await {
         eprintln!("Note: {why}.");
     }
-    if let Some(keep) = args.keep {
-        let kept = loss::kept(&[snapshots, vec![snapshot]].concat(), keep.get(), &losses);
-        let deleted = archive.prune(snapshot, &kept).await?;
+    if let Some(omission) = omission.filter(|_| !args.selection.names_topics()) {
+        return Err(incomplete(snapshot, &omission));
+    }
+    prune(args, archive, &[snapshots, vec![snapshot]].concat(), &losses).await
+}
+
+/// Applies `--keep` to the `snapshots`, of which this run has added the last.
+async fn prune(
+    args: &BackupArgs,
+    archive: &Archive,
+    snapshots: &[u32],
+    losses: &[Loss],
+) -> Result<(), Failure> {
+    if let Some((keep, newest)) = args.keep.zip(snapshots.last()) {
+        let deleted = archive.prune(*newest, &loss::kept(snapshots, keep.get(), losses)).await?;
         args.output.line(format!("Deleted {deleted} old snapshot(s)."));
     }
     Ok(())
+}
+
+/// The topics that a backup cannot see, in words.
+fn omission(hidden_topics: Option<u64>) -> Option<String> {
+    match hidden_topics {
+        Some(0) => None,
+        Some(count) => Some(format!("{count} topic(s) that the backup's user may not describe")),
+        None => Some(
+            "any topics that the backup's user may not describe (counting them needs Describe on \
+             the cluster)"
+                .to_owned(),
+        ),
+    }
+}
+
+fn incomplete(snapshot: u32, omission: &str) -> Failure {
+    Failure::new(format!(
+        "snapshot {snapshot} is saved, but lacks {omission}, so no old snapshot was deleted. Give \
+         this user Read and DescribeConfigs on all topics, or select topics with --topic; --topic \
+         '.*' selects all that the user may describe"
+    ))
 }
 
 /// The topics with a log that has lost records of the `previous` snapshot. An erasure is no loss, also if it was
@@ -199,22 +237,41 @@ async fn previous(
     args: &BackupArgs,
     archive: &Archive,
     snapshots: &[u32],
-    cluster_id: &str,
+    identity: &Identity,
 ) -> Result<(u32, Previous), Failure> {
     for snapshot in snapshots.iter().rev() {
         match archive.manifest_or_damage(*snapshot).await? {
-            Ok(other) if other.cluster_id != cluster_id => {
-                return Err(Failure::new(format!(
-                    "{} holds backups of cluster {}, not of {cluster_id}; choose another location",
-                    args.place.url, other.cluster_id
-                )));
+            Ok(manifest) => {
+                check_cluster(args, &Identity::of_snapshot(&manifest), identity)?;
+                return Ok((*snapshot, Previous { manifest, faults: None }));
             }
-            Ok(manifest) => return Ok((*snapshot, Previous { manifest, faults: None })),
             Err(why) if args.full => eprintln!("Note: {why}."),
             Err(why) => return Err(Failure::new(format!("{why}; --full does not need this file"))),
         }
     }
     Ok((0, Previous::default()))
+}
+
+/// Refuses to add a snapshot of the `present` cluster to those of another one.
+fn check_cluster(args: &BackupArgs, saved: &Identity, present: &Identity) -> Result<(), Failure> {
+    let (url, saved_id, id) = (&args.place.url, &saved.cluster_id, &present.cluster_id);
+    Err(Failure::new(match saved.kinship(present) {
+        Kinship::Same => return Ok(()),
+        Kinship::Unknown if args.same_cluster => return Ok(()),
+        Kinship::Unknown => format!(
+            "{url} may hold backups of another cluster with the id {id}, because this cluster has \
+             no topic of the newest snapshot; choose another location, or add --same-cluster once \
+             if all those topics were deleted from this cluster"
+        ),
+        Kinship::Different if saved_id == id => format!(
+            "{url} holds backups of another cluster that also has the id {id}, or of this one \
+             before it lost all its data; keep them for `millrace restore`, and choose another \
+             location"
+        ),
+        Kinship::Different => format!(
+            "{url} holds backups of cluster {saved_id}, not of {id}; choose another location"
+        ),
+    }))
 }
 
 /// Refuses a snapshot whose files are not all listed with their sizes, and stamps those that begin

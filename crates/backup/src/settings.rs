@@ -8,6 +8,7 @@ use millrace_client::admin::shared_configs::Derived;
 use millrace_command_support::failure::Failure;
 use millrace_model::{MirrorOf, map_of};
 
+use crate::groups;
 use crate::manifest::{Inherited, Manifest, Settings, Topic};
 use crate::retry::{cannot, retry};
 
@@ -196,6 +197,29 @@ pub fn of_group<'a>(manifest: &'a Manifest, group: &str, key: &str) -> Option<&'
     let (_, label, _) = KINDS[2];
     let value = manifest.settings.get(label)?.get(group)?.get(key)?.trim();
     (!value.is_empty()).then_some(value)
+}
+
+/// Drops all settings but those of the manifest's share groups. Without its settings, a queue discards its dead letters.
+pub fn keep_those_of_queues(manifest: &mut Manifest) {
+    let (_, label, _) = KINDS[2];
+    manifest.settings.retain(|kind, _| kind == label);
+    let is_queue = |id: &String| manifest.groups.get(id).is_some_and(|all| groups::is_shared(all));
+    manifest.settings.values_mut().for_each(|groups| groups.retain(|id, _| is_queue(id)));
+}
+
+/// Drops the settings of the groups that have settings of their own in the cluster.
+pub async fn drop_configured_groups(
+    cluster: &ClusterClient,
+    manifest: &mut Manifest,
+) -> Result<(), Failure> {
+    let (kind, label, source) = KINDS[2];
+    let Some(saved) = manifest.settings.get_mut(label) else { return Ok(()) };
+    for id in Vec::from_iter(saved.keys().cloned()) {
+        if describe(cluster, kind, &id).await?.iter().any(|entry| entry.config_source == source) {
+            saved.remove(&id);
+        }
+    }
+    Ok(())
 }
 
 /// Makes the settings of a manifest. Other settings stay.

@@ -20,6 +20,7 @@ mod commands {
     mod policy_service;
     mod queues;
     mod restarts;
+    mod restores;
     mod secured;
     mod stock_names;
     mod transactions;

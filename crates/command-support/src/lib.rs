@@ -10,6 +10,7 @@ pub mod address;
 pub mod arguments;
 pub mod connect;
 pub mod dialect;
+pub mod erasure_marks;
 pub mod explanation;
 pub mod failure;
 pub mod java;

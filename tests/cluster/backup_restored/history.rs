@@ -123,7 +123,7 @@ fn damaged_files_are_named(cluster: &Cluster) {
     fails(run("restore saved --topic events"), "topic events exists and differs");
     delete(cluster, "events");
     fails(run("restore saved --topic events --replication-factor 2"), "cannot create topic events");
-    succeeds(run("restore saved --topic events --config retention.ms=9 --dry-run"), "older than");
+    succeeds(run("restore saved --topic events --dry-run"), "Would restore 1 topic(s)");
     succeeds(run("restore saved --topic events"), "Restored 1 topic(s), 1 group(s)");
     assert_eq!(read(cluster, &EVENTS, "read_committed"), expected);
     assert_eq!(positions(cluster, &EVENTS), ["events Offset(12) at 12"]);

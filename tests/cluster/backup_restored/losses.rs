@@ -61,8 +61,7 @@ fn poorer_snapshots_displace_no_fuller_one() {
     succeeds(millrace(&cluster, beside), "Snapshot 7");
 
     let expected = read(&cluster, &ORDERS, "read_committed");
-    cluster.kill(1);
-    cluster.restart_wiped(1);
+    ["orders", "payments"].iter().for_each(|topic| delete(&cluster, topic));
     let lost = "lacks topic orders, topic payments of snapshot 7";
     nightly(&cluster, " --keep-lost-days 0", lost);
     create(&cluster, "payments", 1, &[]);
@@ -75,6 +74,14 @@ fn poorer_snapshots_displace_no_fuller_one() {
     assert_eq!(read(&cluster, &ORDERS, "read_committed"), expected);
     nightly(&cluster, " --accept-loss", "Deleted 2 old");
     succeeds(millrace(&cluster, "backup saved --verify"), "Intact: 1 snapshot(s), 2 file(s)");
+
+    // A node that has lost its disk forms a new cluster with the old id.
+    cluster.kill(1);
+    cluster.restart_wiped(1);
+    fails(millrace(&cluster, "backup saved --keep 1"), "before it lost all its data");
+    succeeds(millrace(&cluster, "restore saved"), "Restored 2 topic(s)");
+    assert_eq!(read(&cluster, &ORDERS, "read_committed"), expected);
+    succeeds(millrace(&cluster, "backup new-folder"), "Saved snapshot 1: 2 topic(s)");
 }
 
 #[test]

@@ -2,13 +2,10 @@
 //! along. ACLs stay as they are, because one rule may cover many topics.
 
 use millrace_command_support::failure::Failure;
+use millrace_model::map_of;
 use millrace_model::topic_names::{INTERNAL, REGISTRY_MARK};
-use millrace_model::{ResourceKind, map_of};
 
 use crate::manifest::Manifest;
-
-/// The code of an ACL's pattern that covers all names with a prefix.
-const PREFIXED: i8 = 4;
 
 /// The name of a topic in the snapshot, and its name in the cluster.
 #[derive(Clone, Debug)]
@@ -34,19 +31,20 @@ impl Rename {
     /// Tells the operator if a rule of the snapshot covers the old name and not the new one.
     pub fn warn(&self, manifest: &Manifest) {
         let Rename { old, new } = self;
-        let mut rules =
-            manifest.acls.iter().filter(|acl| acl.resource_type == ResourceKind::Topic.code());
-        let is_left_behind = rules.any(|acl| {
-            let covers = |name: &str| match acl.pattern_type {
-                PREFIXED => name.starts_with(&acl.resource_name),
-                _ => name == acl.resource_name,
-            };
-            covers(old) && !covers(new)
-        });
-        if is_left_behind {
+        if manifest.acls.iter().any(|acl| acl.covers_topic(old) && !acl.covers_topic(new)) {
             eprintln!("Note: ACLs of topic {old} do not cover {new}; add rules for that name.");
         }
     }
+}
+
+/// The name in the snapshot of the topic that is restored as `name`.
+pub fn old_name<'a>(renames: &'a [Rename], name: &'a str) -> &'a str {
+    renames.iter().find(|rename| rename.new == name).map_or(name, |rename| &rename.old)
+}
+
+/// The name under which the snapshot's topic `name` is restored.
+pub fn new_name<'a>(renames: &'a [Rename], name: &'a str) -> &'a str {
+    renames.iter().find(|rename| rename.old == name).map_or(name, |rename| &rename.new)
 }
 
 /// Renames all topics at once, so two of them can swap their names.

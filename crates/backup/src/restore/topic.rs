@@ -20,6 +20,7 @@ use millrace_protocol::messages::create_topics_request::{
 
 use super::layout::Layout;
 use super::partition::TargetLog;
+use super::retention::{self, RESTORE_TIME};
 use crate::archive::Archive;
 use crate::leader::Leader;
 use crate::manifest::{Settings, Topic};
@@ -155,13 +156,20 @@ fn is_among(log: &TargetLog<'_>, partitions: &BTreeSet<TopicPartition>) -> bool 
     partitions.contains(&(log.leader.topic.to_owned(), log.leader.index))
 }
 
-/// Ends the holds. Only a topic that fails gets requests of its own.
+/// Ends the holds, and gives each topic with records its restore time in the same change. Only a topic that fails
+/// gets requests of its own.
 pub async fn release_all(cluster: &ClusterClient, targets: &[Target<'_>]) -> Result<(), Failure> {
+    let restore_time = Box::pin(retention::restore_time(cluster)).await?;
     for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
         let names = Vec::from_iter(some.iter().map(|target| target.name));
         let mut described = Box::pin(cluster.try_describe_topic_configs(&names)).await;
         let topics = some.iter().map(|target| target.release(described.remove(target.name)));
-        let topics = concurrently(topics).await?;
+        let mut topics = concurrently(topics).await?;
+        for (target, (_, changes)) in some.iter().zip(&mut topics) {
+            if restore_time.is_some() && target.saved.files().next().is_some() {
+                changes.push((RESTORE_TIME, restore_time.as_deref()));
+            }
+        }
         let released = Box::pin(cluster.try_alter_topic_configs(&topics)).await;
         for (name, changes) in topics.iter().filter(|(name, _)| !released.contains(*name)) {
             Box::pin(settings::alter(cluster, ConfigKind::Topic, name, changes)).await?;
@@ -212,20 +220,6 @@ impl Target<'_> {
             partitions.iter().filter(|partition| !partition.open_transactions.is_empty()).count();
         if open > 0 {
             eprintln!("Note: open transactions in {open} partition(s) of {name} are aborted.");
-        }
-        let now = self.cluster.host().clock.wall().get();
-        let mut times = partitions
-            .iter()
-            .flat_map(|partition| &partition.files)
-            .filter_map(|file| file.oldest_ms);
-        if self.saved.value("cleanup.policy").contains("delete")
-            && let Ok(retention_ms @ 0..) = self.saved.value("retention.ms").parse::<i64>()
-            && times.any(|time| time < now - retention_ms)
-        {
-            eprintln!(
-                "Note: {name} has records older than its retention.ms, which brokers delete after \
-                 the restore; --config retention.ms=-1 keeps them."
-            );
         }
     }
 
@@ -372,9 +366,8 @@ impl Target<'_> {
         if self.name == SCHEMAS {
             return Failure::new(
                 "topic _schemas exists and differs from the backup. If it is the registry that was \
-                 saved, leave it out with --exclude. If it is a new one, restored records would be \
-                 read with its schemas: stop its clients, run `millrace schemas adopt --undo`, delete \
-                 _schemas, and restore again",
+                 saved, leave it out with --exclude. If it is a new one, stop its clients, run \
+                 `millrace schemas adopt --undo`, delete _schemas, and restore again",
             );
         }
         Failure::new(format!(

@@ -52,18 +52,6 @@ struct Source {
     is_deleted: Cell<bool>,
 }
 
-/// The names of all topics but the internal ones, and how many more the client may not describe.
-pub async fn names(cluster: &ClusterClient) -> Result<(Vec<String>, u64), Failure> {
-    let mut names = Vec::new();
-    let mut pages = cluster.topic_pages("");
-    while let Some(page) = pages.next_page().await? {
-        names.extend(
-            page.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name),
-        );
-    }
-    Ok((names, pages.hidden().ordinary))
-}
-
 /// Saves the chosen topics, stage by stage. After a stage with topics it lists them anew, because a
 /// saved position may count records of a topic or a partition that is newer than the backup's start.
 pub async fn save(

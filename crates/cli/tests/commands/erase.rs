@@ -260,7 +260,7 @@ fn later_backups_lack_an_erased_value_and_an_older_one_names_the_erasure() {
     assert!(!said.contains("WARN"), "{said}");
     let restore = format!("millrace restore {AT} saved --topic grades --rename grades=old");
     let warning = ["keys were erased from grades after this snapshot", id_in(&erased)];
-    node.check(&format!("{restore} --snapshot 1 --dry-run"), 0, &warning);
+    node.check(&format!("{restore} --snapshot 1 --dry-run"), 1, &warning);
 
     let said = node.check(&format!("{backup} --keep 1"), 0, &["of which 0 are new"]);
     assert!(!said.contains("WARN"), "{said}");

@@ -57,7 +57,10 @@ fn a_list_that_lacks_entries_does_not_pass_for_whole() {
     assert!(!node.check(backup, 0, &["snapshot 2: 2 topic(s)"]).contains("may not describe"));
     node.check(drain, 1, &["This user may not describe 1 topic(s)"]);
     set((&["second"], DENIED));
-    node.check(backup, 0, &["Not saved: 1 topic(s) that the backup's user may not describe"]);
+    let lacks = ["snapshot 3 is saved, but lacks 1 topic(s) that the backup's user may not"];
+    assert!(!node.check(&format!("{backup} --keep 1"), 1, &lacks).contains("Deleted"));
+    node.check(&format!("{backup} --exclude other"), 1, &["may not describe"]);
+    node.check(&format!("{backup} --topic '.*'"), 0, &["snapshot 5: 1 topic(s)"]);
     node.check(drain, 1, &["This user may not describe 1 topic(s)"]);
 
     // The node remembers a failure for a second, so each step fails what the step before did.

@@ -195,7 +195,8 @@ fn a_restored_queue_goes_on_at_its_start_offset() {
     check(&old, "millrace backup saved", 0, &["2 topic(s), 1 group(s)"]);
     let new = Node::start(ALONE);
     let restore = format!("millrace restore {}/saved", old.folder.path().display());
-    check(&new, &restore, 0, &["Restored 2 topic(s), 1 group(s)"]);
+    // The queue's settings come along with a selection too, or it would have no dead letters.
+    check(&new, &format!("{restore} --topic 'jobs.*'"), 0, &["Restored 2 topic(s), 1 group(s)"]);
     wait_for(&new, 2, 1);
     assert_eq!(expect(&new, &format!("{TAKE} --max-messages 1")), "3\n");
     check(&new, &restore, 0, &["0 group(s)"]);
@@ -219,8 +220,7 @@ fn a_cluster_that_cannot_have_a_queue_is_refused_before_the_first_change() {
 
     expect(&old, "millrace share-groups --delete --group jobs");
     expect(&old, "millrace groups reset-offsets jobs --topic jobs --to-latest --execute");
-    let said = ["settings of queue jobs are not restored", "group jobs has a different type"];
-    check(&old, &format!("{restore} --groups-only"), 1, &said);
+    check(&old, &format!("{restore} --groups-only"), 1, &["group jobs has a different type"]);
 }
 
 #[test]
