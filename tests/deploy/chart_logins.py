@@ -1,4 +1,4 @@
-"""Which clients the chart lets in, compared with charts 0.3.0 and 0.4.0, and when it warns. Part of `tests/run packages chart`."""
+"""Which clients the chart lets in, and when it warns or refuses. Part of `tests/run packages chart`."""
 import json, re, subprocess, threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -7,62 +7,73 @@ from pathlib import Path
 from typing import Any
 
 import processes
-from processes import output_of as run
 
 Json = dict[str, Any]
 
 CHART = Path(processes.TOP) / "deploy/helm/millrace"
-REVISIONS = {"0.3.0": "86e6f732^", "0.4.0": "e5e522f"}
 MAP = "listener.security.protocol.map"
 TLS = {"tls": {"secretName": "tls"}}
 CERTIFICATES = {"tls": {"secretName": "tls", "clientAuth": "required"}}
-OWN_SECRETS: Json = {"auth": {"enabled": True, "secretName": "users"}, "nodeSecretName": "nodes", "monitoring": {"tokenSecretName": "token"}}
+OPEN: Json = {"auth": {"enabled": False}, "nodeSecretName": "nodes"}
+TOKEN: Json = {"monitoring": {"tokenSecretName": "token"}}
+SECURED: Json = {"auth": {"enabled": True, "secretName": "users"}, "nodeSecretName": "nodes"} | TOKEN
 OWN_LOGINS = {"config": {MAP: "CLIENT:SASL_PLAINTEXT"}}
 SECOND_PORT = {"config": {MAP: "CLIENT:SASL_PLAINTEXT,OTHER:PLAINTEXT", "listeners": "${env:POD_LISTENERS},OTHER://:9095"}}
+ANONYMOUS = {"external": {"allowAnonymous": True}}
 ACL = {"user": "shop", "topic": "orders", "operations": ["Read"]}
 
 NO_LOGIN = "clients need no login"
 NO_TOKEN = "the metrics need no token"
-NEW_SECRETS = "each rendering creates new random values"
+UNDECIDED = "cannot tell whether clients must log in"
 
-# Values that gave a working cluster with chart 0.3.0, and how each of their warnings begins under `helm template`.
-WORKING: list[tuple[Json, list[str]]] = [
-    ({}, [NO_LOGIN, NEW_SECRETS]),
-    ({"auth": None, "nodeSecretName": "nodes"}, [NO_LOGIN]),
-    ({"auth": {"enabled": False}}, [NO_LOGIN, NEW_SECRETS]),
-    ({"auth": {"users": ["shop"]}, "topics": [{"name": "orders"}]}, [NO_LOGIN, NEW_SECRETS]),
-    ({"jobs": {"enabled": False}}, [NO_LOGIN, NEW_SECRETS]),
-    ({"gateways": {"http": {"enabled": True}, "mqtt": {"enabled": True}}, "console": {"enabled": True}}, [NO_LOGIN, NEW_SECRETS]),
-    ({"external": {"enabled": True, "allowAnonymous": True}}, [NO_LOGIN, NEW_SECRETS]),
-    ({"config": {MAP: "UNUSED:SASL_SSL"}}, [NO_LOGIN, NEW_SECRETS]),
-    ({"config": {"authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}, "auth": {"acls": [ACL]}}, [NO_LOGIN, NEW_SECRETS]),
-    (TLS, [NO_LOGIN, NEW_SECRETS]),
-    (CERTIFICATES, [NO_TOKEN, NEW_SECRETS]),
-    (CERTIFICATES | {"external": {"enabled": True}, "config": {"listener.name.external.ssl.client.auth": "none"}},
-     ["the listener EXTERNAL needs no login", NO_TOKEN, NEW_SECRETS]),
-    (OWN_LOGINS, [NO_TOKEN, NEW_SECRETS]),
-    (OWN_LOGINS | {"nodeSecretName": "nodes", "monitoring": {"tokenSecretName": "token"}}, []),
-    (SECOND_PORT, ["the listener OTHER needs no login", NO_TOKEN, NEW_SECRETS]),
-    (TLS | {"auth": {"enabled": True, "users": ["shop"], "acls": [ACL]}, "external": {"enabled": True}}, [NEW_SECRETS]),
-    (OWN_SECRETS, []),
-    (OWN_SECRETS | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, ["admin and the users of auth.users cannot log in"]),
-    (OWN_SECRETS | {"config": {"sasl.enabled.mechanisms": "PLAIN", "listener.name.client.sasl.enabled.mechanisms": "SCRAM-SHA-512"}}, []),
-    (OWN_SECRETS | {"config": {"authorizer.class.name": ""}}, ["every user has all permissions"]),
-    (OWN_SECRETS | {"config": {"authorizer.class.name": "StandardAuthorizer"}}, []),
+# What guards a cluster: the protocols of CLIENT, INTERNAL and CONTROLLER, the authorizer, and the token of the metrics.
+NOTHING = "PLAINTEXT PLAINTEXT PLAINTEXT"
+SASL = "SASL_PLAINTEXT SASL_PLAINTEXT SASL_PLAINTEXT"
+EVERYTHING = f"{SASL} authorizer token"
+
+# Values that `helm template` renders, what guards their cluster, and how each of their warnings begins.
+RENDERED: list[tuple[Json, str, list[str]]] = [
+    (OPEN, NOTHING, [NO_LOGIN]),
+    (OPEN | {"auth": {"enabled": False, "users": ["shop"], "secretName": "users"}, "topics": [{"name": "orders"}]}, NOTHING, [NO_LOGIN]),
+    (OPEN | {"jobs": {"enabled": False}}, NOTHING, [NO_LOGIN]),
+    (OPEN | {"gateways": {"http": {"enabled": True}, "mqtt": {"enabled": True}}, "console": {"enabled": True}}, NOTHING, [NO_LOGIN]),
+    (OPEN | {"external": {"enabled": True, "allowAnonymous": True}}, NOTHING, [NO_LOGIN]),
+    (OPEN | {"config": {MAP: "UNUSED:SASL_SSL"}}, "PLAINTEXT SASL_PLAINTEXT SASL_PLAINTEXT", [NO_LOGIN]),
+    (OPEN | {"config": {"authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}, "auth": {"enabled": False, "acls": [ACL]}},
+     "PLAINTEXT SASL_PLAINTEXT SASL_PLAINTEXT authorizer", [NO_LOGIN]),
+    (OPEN | TLS, "SSL SSL SSL", [NO_LOGIN]),
+    (OPEN | TOKEN | CERTIFICATES, "SSL SSL SSL token", []),
+    (OPEN | TOKEN | OWN_LOGINS, f"{SASL} token", []),
+    (OPEN | TOKEN | SECOND_PORT | ANONYMOUS, f"{SASL} token", ["the listener OTHER needs no login"]),
+    (SECURED, EVERYTHING, []),
+    (SECURED | TLS | {"external": {"enabled": True}}, "SASL_SSL SASL_SSL SASL_SSL authorizer token", []),
+    (SECURED | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, EVERYTHING, ["admin and the users of auth.users cannot log in"]),
+    (SECURED | {"config": {"sasl.enabled.mechanisms": "PLAIN", "listener.name.client.sasl.enabled.mechanisms": "SCRAM-SHA-512"}}, EVERYTHING, []),
+    (SECURED | {"config": {"authorizer.class.name": ""}}, f"{SASL} token", ["every user has all permissions"]),
+    (SECURED | {"config": {"authorizer.class.name": "StandardAuthorizer"}}, EVERYTHING, []),
 ]
-# Values that still fail under `helm template`, with a part of the message.
+# Values that `helm template` refuses, with a part of the message.
 REFUSED: list[tuple[Json, str]] = [
-    ({"config": {"log.dirs": "/tmp/logs"}}, "is on no volume"),
-    ({"auth": {"acls": [ACL]}}, "need auth.enabled=true"),
-    ({"external": {"enabled": True}}, "without a login"),
-    (TLS | {"external": {"enabled": True}}, "without a login"),
-    (CERTIFICATES | {"external": {"enabled": True}, "config": {MAP: "EXTERNAL:PLAINTEXT"}}, "without a login"),
+    ({}, UNDECIDED),
+    ({"auth": None, "nodeSecretName": "nodes"}, UNDECIDED),
+    (SECURED | TLS | {"auth": {"users": ["shop"], "secretName": "users"}, "console": {"enabled": True, "allowChanges": True}}, UNDECIDED),
+    (SECURED | OWN_LOGINS | {"auth": {"enabled": "auto"}}, UNDECIDED),
+    ({"auth": {"enabled": False}}, "name them in nodeSecretName (keys: secret)\n"),
+    ({"auth": {"enabled": True, "users": ["shop"]}},
+     "name them in monitoring.tokenSecretName (keys: token), nodeSecretName (keys: secret), auth.secretName (keys: admin, shop)\n"),
+    (OPEN | {"auth": {"enabled": False, "users": ["shop"]}}, "name them in auth.secretName (keys: shop)\n"),
+    (OPEN | OWN_LOGINS, "name them in monitoring.tokenSecretName (keys: token)\n"),
+    (OPEN | TOKEN | SECOND_PORT, "OTHER would accept clients without a login"),
+    (OPEN | TOKEN | CERTIFICATES | {"external": {"enabled": True}, "config": {"listener.name.external.ssl.client.auth": "none"}},
+     "EXTERNAL would accept clients without a login"),
+    (OPEN | TLS | {"external": {"enabled": True}}, "without a login"),
+    (OPEN | TOKEN | CERTIFICATES | {"external": {"enabled": True}, "config": {MAP: "EXTERNAL:PLAINTEXT"}}, "without a login"),
 ]
 
 
-def helm(verb: str, chart: Path, values: Json, *options: str) -> subprocess.CompletedProcess[str]:
+def helm(verb: str, values: Json, *options: str) -> subprocess.CompletedProcess[str]:
     Path("logins.json").write_text(json.dumps({"image": {"repository": "millrace"}} | values))
-    command = ["helm", verb, "kafka", str(chart), "--namespace", "shop", "--values", "logins.json", *options]
+    command = ["helm", verb, "kafka", str(CHART), "--namespace", "shop", "--values", "logins.json", *options]
     return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
 
@@ -71,17 +82,13 @@ def rendered(done: subprocess.CompletedProcess[str]) -> str:
     return done.stdout
 
 
-def old_chart(version: str) -> Path:
-    Path(version).mkdir()
-    run("git", "-C", processes.TOP, "archive", "--output", Path("old.tar").resolve(), REVISIONS[version], "deploy")
-    run("tar", "-C", version, "-xf", "old.tar")
-    return Path(version, "deploy/helm/millrace")
-
-
-def access(manifest: str) -> list[str]:
-    """The lines that decide who gets in: all settings of the nodes, the users and ACLs, and the ports of the Services."""
-    [settings] = re.findall(r"^  server\.properties: \|\n((?:    .*\n|\n)*)", manifest, re.M)
-    return settings.split() + re.findall(r"^  wanted: .*|\bport: \d+|\bnodePort: \d+", manifest, re.M)
+def guards(manifest: str) -> str:
+    """What guards the rendered cluster, in the words of RENDERED."""
+    [text] = re.findall(r"^  server\.properties: \|\n((?:    .*\n|\n)*)", manifest, re.M)
+    settings = dict(re.findall(r"(\S+?)=(.*)", text))
+    protocols = dict(entry.split(":") for entry in settings[MAP].split(","))
+    others = [word for word, name in [("authorizer", "authorizer.class.name"), ("token", "millrace.http.token")] if settings.get(name)]
+    return " ".join([protocols["CLIENT"], protocols["INTERNAL"], protocols["CONTROLLER"], *others])
 
 
 def assert_warnings(text: str, prefix: str, expected: list[str]) -> None:
@@ -128,47 +135,46 @@ def api_server(objects: dict[str, Json]) -> Iterator[list[str]]:
         server.shutdown()
 
 
-def with_helm_template(old: dict[str, Path]) -> None:
-    for values, warnings in WORKING:
-        manifest = rendered(helm("template", CHART, values))
-        assert access(manifest) == access(rendered(helm("template", old["0.3.0"], values))), values
-        if (done := helm("template", old["0.4.0"], values)).returncode == 0:
-            assert access(manifest) == access(done.stdout), values
+def with_helm_template() -> None:
+    for values, expected, warnings in RENDERED:
+        manifest = rendered(helm("template", values))
+        assert guards(manifest) == expected, (values, guards(manifest))
+        assert "\nkind: Secret\n" not in manifest, values
         assert_warnings(manifest, "# ", warnings)
     for values, reason in REFUSED:
-        assert reason in helm("template", CHART, values).stderr, values
+        done = helm("template", values)
+        assert done.returncode == 1 and reason in done.stderr, (values, done.stderr)
 
 
-def with_kubernetes(old: Path) -> None:
-    """Where Helm can look into Kubernetes, `auto` decides as in chart 0.4.0."""
+def with_kubernetes() -> None:
+    """Where Helm can look into Kubernetes, the default values need no decision and no Secret."""
     def release(data: Json) -> dict[str, Json]:
         return {"configmaps/kafka": {"data": data}}
 
     cases: list[tuple[dict[str, Json], Json, str, list[str]]] = [
-        ({}, {}, "SASL_PLAINTEXT", []),
-        ({}, {"auth": {"enabled": False}}, "PLAINTEXT", [NO_LOGIN]),
-        ({}, OWN_LOGINS, "SASL_PLAINTEXT", []),
-        (release({"auth": "true"}), {}, "SASL_PLAINTEXT", []),
-        (release({"auth": "false"}), {}, "PLAINTEXT", [NO_LOGIN]),
-        (release({"controllers": "3"}), {}, "PLAINTEXT", [NO_LOGIN]),
-        (release({"controllers": "3"}), SECOND_PORT, "SASL_PLAINTEXT", ["the listener OTHER needs no login", NO_TOKEN]),
+        ({}, {}, EVERYTHING, []),
+        ({}, {"auth": {"enabled": False}}, NOTHING, [NO_LOGIN]),
+        ({}, OWN_LOGINS, f"{SASL} token", []),
+        (release({"auth": "true"}), {}, EVERYTHING, []),
+        (release({"auth": "false"}), {}, NOTHING, [NO_LOGIN]),
+        (release({"controllers": "3"}), {}, NOTHING, [NO_LOGIN]),
+        (release({"controllers": "3"}), SECOND_PORT, SASL, ["the listener OTHER needs no login", NO_TOKEN]),
     ]
-    for objects, values, protocol, warnings in cases:
+    for objects, values, expected, warnings in cases:
         with api_server(objects) as options:
-            manifest, notes = rendered(helm("install", CHART, values, *options)).split("\nNOTES:\n")
-            assert access(manifest) == access(rendered(helm("install", old, values, *options))), values
-        assert f"map=CLIENT:{protocol}," in manifest, values
+            manifest, notes = rendered(helm("install", values, *options)).split("\nNOTES:\n")
+        assert guards(manifest) == expected, (values, guards(manifest))
+        assert re.search(r'^  "secret": \S{64}$', manifest, re.M), values
         assert_warnings(manifest, "# ", warnings)
         assert_warnings(notes, "", warnings)
     with api_server({}) as options:
-        assert "OTHER would accept clients without a login" in helm("install", CHART, SECOND_PORT, *options).stderr
+        assert "OTHER would accept clients without a login" in helm("install", SECOND_PORT, *options).stderr
     with api_server({"persistentvolumeclaims/data-kafka-1": {}}) as options:
-        assert "is left from an earlier release" in helm("install", CHART, {}, *options).stderr
-        rendered(helm("install", CHART, {"auth": {"enabled": True}}, *options))
+        assert "is left from an earlier release" in helm("install", {}, *options).stderr
+        rendered(helm("install", {"auth": {"enabled": True}}, *options))
 
 
 def check() -> None:
-    old = {version: old_chart(version) for version in REVISIONS}
-    with_helm_template(old)
-    with_kubernetes(old["0.4.0"])
-    print("ok: values of older charts give clients the same access, and open ports get a warning")
+    with_helm_template()
+    with_kubernetes()
+    print("ok: the chart opens a cluster only if the values ask for it")

@@ -5,13 +5,12 @@ written before and after its leader is killed, and all of them read.
     tests/run packages notices          the licence notices for a static and a dynamic binary; `quick` includes this
     tests/run packages archive          the archive of deploy/release; with MILLRACE_RELEASE, the one in that folder
     tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
-    tests/run packages chart            what the chart makes of its values, and of those of older charts; needs helm and the history
+    tests/run packages chart            what the chart renders, and which values it refuses; needs helm
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
     tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
 
 MILLRACE_BIN names the binary to pack (default: target/dist/millrace). `cargo` builds in CARGO_TARGET_DIR, if that is set.
 """
-import base64
 import json
 import os
 import re
@@ -312,7 +311,8 @@ def deb() -> None:
 
 def render(values: Json, status: int = 0) -> str:
     """Without logins, unless the values have `auth`."""
-    Path("values.json").write_text(json.dumps({"image": {"repository": PREFIX, "tag": "latest"}, "auth": {"enabled": False}, **values}))
+    required = {"image": {"repository": PREFIX, "tag": "latest"}, "auth": {"enabled": False}, "nodeSecretName": "nodes"}
+    Path("values.json").write_text(json.dumps(required | values))
     return run("helm", "template", "kafka", CHART, "--no-hooks", "--namespace", "shop", "--values", "values.json", status=status)
 
 
@@ -368,11 +368,12 @@ def pod_options(name: str, pod: Json, entries: dict[str, dict[str, str]]) -> lis
 def run_pods(title: str, values: Json, client: str) -> None:
     objects = {found["kind"]: found for found in parse_yaml(render(values))}
     run("helm", "lint", "--strict", CHART, "--values", "values.json")
-    config, secret, spec = objects["ConfigMap"], objects["Secret"], objects["StatefulSet"]["spec"]
+    config, spec = objects["ConfigMap"], objects["StatefulSet"]["spec"]
     entries = {
         "kafka-tls": tls_secret(),
         config["metadata"]["name"]: config["data"],
-        secret["metadata"]["name"]: {key: base64.b64decode(text).decode() for key, text in secret["data"].items()},
+        "nodes": {"secret": "s" * 48},
+        "kafka-metrics": {"token": "t" * 48},
     }
     pods, pod = Containers(title), spec["template"]["spec"]
     for node in range(spec["replicas"]):
@@ -427,7 +428,7 @@ def chart() -> None:
     """What the chart makes of values that `tests/run kubernetes` does not install."""
     gateway_affinity()
     mirror_pod()
-    logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
+    logins = render({"monitoring": TOKEN, "config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
     assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
     assert "OTHER would accept clients without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
     assert "without a login" in render({"external": {"enabled": True}}, status=1)
@@ -440,7 +441,7 @@ def chart() -> None:
     half_open = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,EXTERNAL:PLAINTEXT"}
     assert "without a login" in render({"external": {"enabled": True}, "config": half_open}, status=1)
     certificates = {"secretName": "tls", "clientAuth": "required"}
-    assert "INTERNAL:SASL_PLAINTEXT" in render({"tls": certificates, "config": {"listener.security.protocol.map": "INTERNAL:PLAINTEXT"}})
+    assert "INTERNAL:SASL_PLAINTEXT" in render({"tls": certificates, "monitoring": TOKEN, "config": {"listener.security.protocol.map": "INTERNAL:PLAINTEXT"}})
     balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
     assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(AUTH | {"external": balanced})
     options = {"monitoring": TOKEN | {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",
@@ -476,7 +477,7 @@ def helm() -> None:
     mutual = {"secretName": "kafka-tls", "combinedFile": "tls-combined.pem", "clientAuth": "required"}
     run_pods("plaintext", {}, "")
     run_pods("tls", {"tls": {"secretName": "kafka-tls"}}, trust)
-    run_pods("four-with-client-certificates", {"replicas": 4, "tls": mutual}, trust + key)
+    run_pods("four-with-client-certificates", {"replicas": 4, "tls": mutual, "monitoring": TOKEN}, trust + key)
 
 
 def cargo() -> None:

@@ -160,6 +160,12 @@ set_up_prometheus() {
       dpkg-deb --extract "$package"_*.deb . && rm "$package"_*.deb) || return
   done
 }
+set_up_helm() {
+  PATH=$PATH:$cache/helm/bin
+  has helm && return
+  say "installing Helm into $cache/helm"
+  micromamba create -q -y -p "$cache/helm" -c conda-forge kubernetes-helm
+}
 set_up_stores() {
   if [[ ! -x $cache/seaweedfs/bin/weed ]]; then
     say "installing SeaweedFS into $cache/seaweedfs"
@@ -209,6 +215,7 @@ set_up() {
   fi
   has cargo || close
   if wanted deploy; then set_up_prometheus || give_up "install prometheus and promtool" deploy; fi
+  if wanted deploy; then set_up_helm || give_up "install Helm, or micromamba to get it" deploy; fi
   if wanted stores; then set_up_stores || give_up "micromamba and npm must install seaweedfs and azurite" stores; fi
   if wanted_old_kafka; then set_up_old_kafka || give_up "micromamba and Maven must install Java 8 and Kafka 2.1.1" stores; fi
   if wanted gateways; then set_up_mqtt_js || give_up "npm must install mqtt" gateways; fi

@@ -51,12 +51,13 @@ auth:
   # true: every port requires a login. Clients log in with SCRAM-SHA-512 and need ACLs. The user admin has all permissions.
   # false: the chart sets up no logins.
   # auto: true for a new cluster, unless `config` or tls.clientAuth sets up logins. An upgrade keeps what the release has.
-  # With `helm template` and tools such as Argo CD, auto means false. Set true or false when you use them.
+  # `helm template` and tools such as Argo CD cannot see the cluster, so they need true or false.
   enabled: auto
   # Users to create in addition to admin. Removing a user from this list deletes the user.
   users: []
   # A Secret with one key for each user, including admin. The value is the password. A new password takes effect at the next upgrade.
   # If empty, the chart creates the Secret NAME-users with random passwords, and keeps them across upgrades.
+  # `helm template` and tools such as Argo CD need this value if there are users.
   secretName: ""
   # More principals that have all permissions, for example User:alice.
   superUsers: []
@@ -151,6 +152,7 @@ monitoring:
   labels: {}
   # A Secret whose key `token` is the bearer token for the metrics of nodes and mirrors.
   # If empty and the cluster has logins, the chart creates the Secret NAME-metrics.
+  # `helm template` and tools such as Argo CD need this value if the cluster has logins.
   tokenSecretName: ""
 
 # A NetworkPolicy that lets only the pods of this release reach the replication and controller ports.
@@ -180,7 +182,7 @@ maintenance: []
 
 # A Secret whose key `secret` is the node secret, which the nodes use to authenticate each other.
 # If empty, the chart creates the Secret NAME-nodes and keeps it across upgrades.
-# Set this value if you deploy the output of `helm template`, because each rendering would create a new secret.
+# `helm template` and tools such as Argo CD need this value.
 nodeSecretName: ""
 
 # How long a rolling update waits after a pod is ready. A pod is ready when its replicas have caught up.

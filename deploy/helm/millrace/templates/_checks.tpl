@@ -80,6 +80,22 @@
 {{- end }}
 {{- end }}
 
+{{/*
+Fails if the chart would generate a Secret without seeing the installed one. Each rendering would then have new random
+values, and applying them would lock out the running nodes and the clients.
+*/}}
+{{- define "millrace.checkSecrets" -}}
+{{- if (include "millrace.installed" . | fromJson).isBlind }}
+  {{- $missing := list }}
+  {{- range include "millrace.generatedSecrets" . | fromJson }}
+    {{- $missing = append $missing (printf "%s (keys: %s)" .value (join ", " .keys)) }}
+  {{- end }}
+  {{- if $missing }}
+    {{- fail (printf "Helm cannot see the cluster, as with helm template or Argo CD, so the chart cannot keep generated Secrets; create your own Secrets, and name them in %s" (join ", " $missing)) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Fails for changes that an upgrade cannot bring into effect. `helm template` sees no installed objects. */}}
 {{- define "millrace.checkChanges" -}}
 {{- $name := include "millrace.name" . }}

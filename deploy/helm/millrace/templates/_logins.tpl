@@ -57,14 +57,17 @@ The answer is kept in the root, since each look-up is a request.
 
 {{/*
 Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an installed release as it is.
-`helm template` cannot tell these two apart. There, `auto` means off, which was the default of chart 0.3.0.
+`helm template` cannot tell these two apart. It fails, since `true` would lock out the clients of an open release, and
+`false` would open a secured one.
 */}}
 {{- define "millrace.auth" -}}
 {{- if not (hasKey . "hasAuth") }}
   {{- $isOn := (.Values.auth).enabled }}
   {{- if not (kindIs "bool" $isOn) }}
     {{- $installed := include "millrace.installed" . | fromJson }}
-    {{- if hasKey $installed.data "auth" }}
+    {{- if $installed.isBlind }}
+      {{- fail "Helm cannot see the cluster, as with helm template or Argo CD, so the chart cannot tell whether clients must log in; set auth.enabled=true with your own Secrets in nodeSecretName, auth.secretName and monitoring.tokenSecretName, or auth.enabled=false with nodeSecretName if the cluster has no logins or sets them up in config" }}
+    {{- else if hasKey $installed.data "auth" }}
       {{- $isOn = eq $installed.data.auth "true" }}
     {{- else if $installed.data }}
       {{- /* Chart 0.3.0 kept no such note. Its test logged in as a user exactly if auth was on. */}}
@@ -77,7 +80,7 @@ Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an i
           {{- fail (printf "the PersistentVolumeClaim %s is left from an earlier release; set auth.enabled to true if that release required logins, or else to false" $claim) }}
         {{- end }}
       {{- end }}
-      {{- $isOn = not (or $installed.isBlind (include "millrace.ownLogins" .) (.Values.external).allowAnonymous) }}
+      {{- $isOn = not (or (include "millrace.ownLogins" .) (.Values.external).allowAnonymous) }}
     {{- end }}
   {{- end }}
   {{- $_ := set . "hasAuth" $isOn }}
@@ -87,12 +90,12 @@ Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an i
 
 {{/*
 Empty unless the metrics and further listeners may stay open beside logins of `config`. That is so for a release that had
-such logins before chart 0.4.0, and for one that Helm cannot see: closing these ports would lock their users out.
+such logins before chart 0.4.0: closing these ports would lock its users out.
 */}}
 {{- define "millrace.keepsOpenPorts" -}}
 {{- if and (include "millrace.ownLogins" .) (not (include "millrace.auth" .)) }}
   {{- $installed := include "millrace.installed" . | fromJson }}
-  {{- if or $installed.isBlind (and $installed.data (ne (get $installed.data "keepsOpenPorts") "false")) }}true{{ end }}
+  {{- if and $installed.data (ne (get $installed.data "keepsOpenPorts") "false") }}true{{ end }}
 {{- end }}
 {{- end }}
 

@@ -69,14 +69,14 @@ mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 {{- uniq $users | toJson }}
 {{- end }}
 
-{{/* The Secrets that the chart creates because the values name none, as JSON: the keys of each Secret by its name. */}}
+{{/* The Secrets that the chart creates because the values name none, as JSON: by name, the `keys` and the `value` that is empty. */}}
 {{- define "millrace.generatedSecrets" -}}
 {{- $secrets := dict }}
 {{- $users := include "millrace.users" . | fromJsonArray }}
 {{- $token := include "millrace.tokenSecret" . }}
-{{- if not .Values.nodeSecretName }}{{ $_ := set $secrets (include "millrace.nodeSecret" .) (list "secret") }}{{ end }}
-{{- if and $users (not (.Values.auth).secretName) }}{{ $_ := set $secrets (include "millrace.usersSecret" .) $users }}{{ end }}
-{{- if and $token (not (.Values.monitoring).tokenSecretName) }}{{ $_ := set $secrets $token (list "token") }}{{ end }}
+{{- if not .Values.nodeSecretName }}{{ $_ := set $secrets (include "millrace.nodeSecret" .) (dict "value" "nodeSecretName" "keys" (list "secret")) }}{{ end }}
+{{- if and $users (not (.Values.auth).secretName) }}{{ $_ := set $secrets (include "millrace.usersSecret" .) (dict "value" "auth.secretName" "keys" $users) }}{{ end }}
+{{- if and $token (not (.Values.monitoring).tokenSecretName) }}{{ $_ := set $secrets $token (dict "value" "monitoring.tokenSecretName" "keys" (list "token")) }}{{ end }}
 {{- toJson $secrets }}
 {{- end }}
 

@@ -4,7 +4,6 @@ Warnings about access, as lines of text. NOTES.txt prints them. config.yaml repe
 */}}
 {{- define "millrace.warnings" -}}
 {{- $config := .Values.config | default dict }}
-{{- $isBlind := (include "millrace.installed" . | fromJson).isBlind }}
 {{- if include "millrace.auth" . }}
 {{- $mechanisms := dig "sasl.enabled.mechanisms" "SCRAM-SHA-512" $config }}
 {{- if not (dig "listener.name.client.sasl.enabled.mechanisms" $mechanisms $config | toString | contains "SCRAM-SHA-512") }}
@@ -18,10 +17,6 @@ WARNING: every user has all permissions, because authorizer.class.name is empty 
 {{- else if not (include "millrace.ownLogins" .) }}
 WARNING: clients need no login. Set auth.enabled=true to require a login on all ports.
   If the cluster already has clients, first upgrade with auth.users and give the clients their passwords.
-{{- if and $isBlind (not (kindIs "bool" (.Values.auth).enabled)) }}
-  Here auth.enabled=auto means false, because Helm cannot see whether the cluster is new.
-  If the installed release requires logins, applying this output turns the logins off.
-{{- end }}
 {{- else }}
 {{- range (include "millrace.security" . | fromYaml).open }}
 WARNING: the listener {{ . }} needs no login. Give the listener a SASL protocol in config.
@@ -29,11 +24,5 @@ WARNING: the listener {{ . }} needs no login. Give the listener a SASL protocol 
 {{- if not (or (include "millrace.tokenSecret" .) (and (hasKey $config "millrace.http.token") (not .Values.mirrors))) }}
 WARNING: the metrics need no token. Set monitoring.tokenSecretName to require a token.
 {{- end }}
-{{- end }}
-{{- $secrets := include "millrace.generatedSecrets" . | fromJson }}
-{{- if and $isBlind $secrets }}
-WARNING: each rendering creates new random values for these Secrets: {{ keys $secrets | sortAlpha | join ", " }}.
-  Applying new values to a running cluster locks out the nodes or clients that have the old values.
-  Use your own Secrets in nodeSecretName, auth.secretName and monitoring.tokenSecretName.
 {{- end }}
 {{- end }}

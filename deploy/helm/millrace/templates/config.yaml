@@ -1,4 +1,5 @@
 {{- include "millrace.checkValues" . }}
+{{- include "millrace.checkSecrets" . }}
 {{- include "millrace.checkChanges" . }}
 {{- include "millrace.warnings" . | replace "\n" "\n# " }}
 apiVersion: v1

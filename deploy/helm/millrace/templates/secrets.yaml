@@ -1,5 +1,5 @@
 {{- /* Each value is random. An upgrade keeps the installed values. */}}
-{{- range $name, $entries := include "millrace.generatedSecrets" . | fromJson }}
+{{- range $name, $secret := include "millrace.generatedSecrets" . | fromJson }}
 {{- $installed := lookup "v1" "Secret" $.Release.Namespace $name }}
 ---
 apiVersion: v1
@@ -8,7 +8,7 @@ metadata:
   name: {{ $name }}
   {{- include "millrace.metadata" $ | nindent 2 }}
 data:
-  {{- range $entries }}
+  {{- range $secret.keys }}
   {{ quote . }}: {{ dig "data" . (randAlphaNum 48 | b64enc) $installed }}
   {{- end }}
 {{- end }}

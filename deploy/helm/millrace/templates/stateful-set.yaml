@@ -61,7 +61,7 @@ spec:
             # Lets commands log in with the secret. It is not in the file, which an older image may read during an upgrade.
             - {name: KAFKA_MILLRACE_NODE_SECRET_ADMIN, value: "true"}
             {{- end }}
-            # The image's values of these two would replace the lines of the file.
+            # In images up to 0.5.0, which image.tag may select, the image's values of these two replace the lines of the file.
             - {name: MILLRACE_DEFAULT_LOG_DIRS, value: {{ get $config "log.dirs" | default "/data/logs" | quote }}}
             - {name: MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER, value: {{ get $config "millrace.http.listener" | default ":9644" | quote }}}
             {{- with include "millrace.tokenSecret" . }}
