@@ -5,7 +5,7 @@ An argument picks the cases whose names contain it. MILLRACE_BIN names the binar
 The cases of Testcontainers take the steps of each module's start script, with its variables.
 `tests/run image modules` runs the modules themselves.
 """
-import os, shutil, subprocess, sys, tempfile, traceback
+import os, re, shutil, subprocess, sys, tempfile, traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -172,6 +172,13 @@ def python_with_zookeeper(tree: Tree) -> None:
     python(tree, broker(9093, 9092), [*ZOOKEEPER, "export KAFKA_ZOOKEEPER_CONNECT=localhost:2181"], STARTED_WITH_ZOOKEEPER)
 
 
+def assert_needs_login(container: Container, controller_port: int) -> None:
+    container.write("/quick", "request.timeout.ms=1000\ndefault.api.timeout.ms=1000\n")
+    change = f"millrace configs --bootstrap-controller localhost:{controller_port} --command-config /quick --alter --broker-defaults"
+    said = container.run([*change.split(), "--add-config", "log.retention.ms=1000"], exit_code=1)
+    assert "SASL" in said, said
+
+
 @case
 def health_checks_and_verbs(tree: Tree) -> None:
     without_tools = ["nc -z localhost 9092", "echo > /dev/tcp/localhost/9092", "millrace health"]
@@ -185,8 +192,11 @@ def health_checks_and_verbs(tree: Tree) -> None:
                       "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server kafka:9092 --list",
                       "/bin/kafka-cluster cluster-id --bootstrap-server kafka:9092 | grep 5L6g3nShT-eMCtK--X86sw",
                       "millrace entrypoint groups --bootstrap-server localhost:9092 --list",
+                      "! nc -z kafka 9093 && nc -z kafka 9092", "test -z $(find /data -mindepth 1 -perm /7)",
                       "millrace entrypoint --version", "test -O /data/meta.properties -a $(id -u) = 10001"]:
             container.run(["sh", "-c", check])
+        assert_needs_login(container, 9093)
+        assert "WARN" not in container.log()
         assert "cannot run strat" in container.run(["millrace", "entrypoint", "strat"], exit_code=127)
         assert container.stop() == 0
 
@@ -201,6 +211,76 @@ def zookeepers_authorizer_is_obeyed(tree: Tree) -> None:
         said = container.run("kafka-topics --bootstrap-server kafka:29092 --create --topic t".split(), exit_code=1)
         assert "Authorization failed" in said, said
         assert (container.root / "var/lib/kafka/data/meta.properties").exists()
+
+
+@case
+def the_controller_in_place_of_zookeeper_needs_a_login(tree: Tree) -> None:
+    variables = named(zookeeper_connect="zookeeper:2181", advertised_listeners="SASL_PLAINTEXT://localhost:9092",
+                      security_inter_broker_protocol="SASL_PLAINTEXT", sasl_enabled_mechanisms="PLAIN",
+                      sasl_mechanism_inter_broker_protocol="PLAIN", opts="-Djava.security.auth.login.config=/jaas",
+                      offsets_topic_num_partitions=1, group_initial_rebalance_delay_ms=0)
+    with tree.container(variables) as container:
+        container.write("/jaas", "KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required "
+                                 'username="a" password="b" user_a="b"; };')
+        container.write("/client", "security.protocol=SASL_PLAINTEXT\n" + login("PLAIN", "a", "b"))
+        container.start()
+        carry_record(container, STARTED, 9092, "--command-config", "/client")
+        assert_needs_login(container, 9645)
+
+
+SAMPLE = "/opt/kafka/config/kraft/server.properties"
+
+
+def write_own_file(container: Container, path: str, lines: str) -> None:
+    """The sample file, with these lines in place of its log.dirs."""
+    sample = (container.root / SAMPLE.lstrip("/")).read_text()
+    container.write(path, re.sub(r"^log\.dirs=.*", lines, sample, flags=re.M))
+
+
+@case
+def a_named_file_wins_over_the_defaults_of_the_image(tree: Tree) -> None:
+    with tree.container({"CLUSTER_ID": CLUSTER}) as container:
+        write_own_file(container, "/own", "log.dir=/home/appuser/own\nmillrace.http.listener=localhost:9700")
+        container.start(["kafka-server-start.sh", "/own"])
+        container.wait_for(STARTED)
+        container.run(["sh", "-c", "test -f /home/appuser/own/meta.properties -a -z \"$(ls /data)\""])
+        container.run(["sh", "-c", "millrace health --http localhost:9700 && ! nc -z localhost 9644"])
+
+
+@case
+def the_sample_file_keeps_its_data_on_the_volume(tree: Tree) -> None:
+    for volumes, folder in [([], "data"), (["/tmp/kraft-combined-logs"], "tmp/kraft-combined-logs")]:
+        with tree.container({"CLUSTER_ID": CLUSTER}, volumes) as container:
+            container.start(["sh", "-c", "cd /opt/kafka && exec bin/kafka-server-start.sh config/kraft/server.properties"])
+            container.wait_for(STARTED)
+            assert (container.root / folder / "meta.properties").exists()
+            container.run(["sh", "-c", "nc -z kafka 9092 && nc -z kafka 9644 && ! nc -z kafka 9093"])
+
+
+@case
+def no_start_leaves_its_data_behind(tree: Tree) -> None:
+    def has_topic(*command: str) -> None:
+        container.start(command)
+        container.wait_for(STARTED)
+        assert container.run(["millrace", "topics", "list"]) == "kept\n"
+        assert container.stop() == 0
+
+    with tree.container({"CLUSTER_ID": CLUSTER}) as container:
+        container.start(["start", SAMPLE])
+        container.wait_for(STARTED)
+        container.run(["millrace", "topics", "create", "kept"])
+        assert container.stop() == 0
+        write_own_file(container, "/own", "log.dirs=/home/appuser/own")
+        for command in ["millrace start /own", f"millrace format --ignore-formatted -t {CLUSTER} -c /own", "millrace config check /own",
+                        "KAFKA_LOG_DIRS=/home/appuser/own,/data millrace start", "KAFKA_METADATA_LOG_DIR=/home/appuser/own millrace start"]:
+            said = container.run(["sh", "-c", command], exit_code=1)
+            assert "/data has the data of node 1, but the settings name /home/appuser/own" in said, said
+        assert not (container.root / "home/appuser/own").exists()
+        # Another node may use the same container, and both ways that the message names keep the data.
+        container.run("env KAFKA_NODE_ID=2 KAFKA_CONTROLLER_QUORUM_VOTERS=2@localhost:9093 millrace config check /own".split())
+        has_topic("env", "KAFKA_LOG_DIRS=/data", "millrace", "start", "/own")
+        container.run(["sh", "-c", "mkdir /home/appuser/own && mv /data/* /home/appuser/own"])
+        has_topic("start", "/own")
 
 
 @case

@@ -10,6 +10,8 @@ use millrace_command_support::failure::Failure;
 use millrace_config::{Config, ConfigError, Sources, environment};
 use millrace_host::properties::{self, Properties};
 
+use crate::image_data;
+
 /// Confluent's image writes the environment to this file, so scripts name it to mean the
 /// container's settings. In Millrace's image it has only what a script has appended.
 const CONFLUENT_FILE: &str = "/etc/kafka/kafka.properties";
@@ -47,10 +49,12 @@ pub fn load_by(
     if !sources.client.is_empty() {
         write_client_files(&mut sources);
     }
-    check(&sources).map_err(|error| Failure::new(error.to_string()))
+    let (config, warnings) = check(&sources).map_err(|error| Failure::new(error.to_string()))?;
+    image_data::check(&sources, &config).map_err(Failure::new)?;
+    Ok((config, warnings))
 }
 
-/// Reads a node's settings by their source, without checking them.
+/// Reads a node's settings by their source, without checking them. Needs a runtime.
 pub fn sources(file: Option<&Path>, overrides: &[String]) -> Result<Sources, Failure> {
     let mut variables: Properties = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -60,7 +64,11 @@ pub fn sources(file: Option<&Path>, overrides: &[String]) -> Result<Sources, Fai
     Ok(match (file, file.and_then(appended_lines)) {
         (Some(path), None) => {
             let sources = Sources::with_file(path, environment::read(variables.into_iter()));
-            Sources { overrides, ..sources.map_err(refuse)? }
+            Sources { overrides, ..sources.map_err(refuse)? }.with_image_volumes(
+                path,
+                Path::new("/"),
+                &millrace_client::this_host(),
+            )
         }
         (_, file) => {
             run_commands(&mut variables)?;

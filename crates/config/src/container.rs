@@ -8,6 +8,7 @@ mod addresses;
 mod bitnami;
 mod certificates;
 mod draft;
+mod private_controller;
 mod secrets;
 mod users;
 mod volumes;
@@ -33,6 +34,9 @@ const MOUNTED_FILES: [&str; 6] = [
 
 /// A copy of `deploy/config/server.properties`, since a packed crate has only its own files.
 const DEFAULT_NODE: &str = include_str!("default.properties");
+
+/// The controller listener of the default node.
+const CONTROLLER: &str = "CONTROLLER";
 
 /// The cluster id that Apache's image takes where none is given.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -66,10 +70,21 @@ impl Sources {
         secrets::name_stores(&mut draft)?;
         certificates::apply(&mut draft)?;
         users::apply(&mut draft)?;
+        private_controller::require_login(&mut draft);
         volumes::choose(&mut draft);
         let cluster_id = draft.variable("KAFKA_CLUSTER_ID").unwrap_or(DEFAULT_CLUSTER_ID);
         draft.sources.first_start.cluster_id = Some(cluster_id.to_owned());
         Ok(draft.sources)
+    }
+
+    /// Completes the settings of a start that names its `file`, in the container whose files are
+    /// below `root`. The image chooses the data directory only if the settings name none. Outside a
+    /// container, nothing changes. Waits for the disk.
+    #[must_use]
+    pub fn with_image_volumes(self, file: &Path, root: &Path, host: &Host) -> Sources {
+        let mut draft = Draft { sources: self, root, host };
+        volumes::choose_for_file(&mut draft, file);
+        draft.sources
     }
 }
 
@@ -93,8 +108,31 @@ fn default_node(draft: &mut Draft) -> Result<(), ConfigError> {
     if let Some(id) = draft.node_id() {
         draft.set_default("node.id", id);
     }
+    // Unlike the sample file, a container serves clients on all addresses, or its published port
+    // would lead nowhere.
+    if asks_for_controller_port(draft) {
+        draft.set_default("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093");
+    } else {
+        draft.set_default("listeners", "PLAINTEXT://:9092,CONTROLLER://localhost:9093");
+        if !names_controller(draft, "listener.security.protocol.map") {
+            draft.sources.private_controller = Some(CONTROLLER.to_owned());
+        }
+    }
     for (name, value) in Sources::of_file(DEFAULT_NODE)?.file {
         draft.set_default(&name, value);
     }
     Ok(())
+}
+
+/// Whether the operator's settings give the default node's controller an address.
+fn asks_for_controller_port(draft: &Draft) -> bool {
+    draft.get("listeners").is_some()
+        || draft.controllers() > 0
+        || names_controller(draft, "advertised.listeners")
+}
+
+/// Whether a list of listeners or of their protocols has an entry for the default node's controller.
+fn names_controller(draft: &Draft, setting: &str) -> bool {
+    let mut names = draft.list(setting).into_iter().filter_map(|entry| entry.split(':').next());
+    draft.get(setting).is_some() && names.any(|name| name.trim().eq_ignore_ascii_case(CONTROLLER))
 }

@@ -134,15 +134,10 @@ impl Setting {
         self.read(None, &|name| {
             let variable = sources.environment.variable_of(name).unwrap_or("the environment");
             let places = ["the defaults for containers", file, variable, "--override"];
-            let [defaults, ..] = sources.in_order();
             let values = sources.in_order().into_iter().zip(places).rev();
             let origins = values.filter_map(|(source, place)| {
-                let value = sources.value_in(source, name)?;
-                // `Sources::with_file` copies the image's defaults into the file.
-                let is_copy = place == file && defaults.get(name) == Some(value);
-                let value = Some(value.trim().to_owned());
-                let place = format!("in {place}");
-                (!is_copy).then(|| Origin { name: name.to_owned(), value, place })
+                let value = Some(sources.value_in(source, name)?.trim().to_owned());
+                Some(Origin { name: name.to_owned(), value, place: format!("in {place}") })
             });
             origins.collect()
         })

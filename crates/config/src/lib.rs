@@ -131,6 +131,8 @@ pub struct Config {
     pub inter_broker_listener: String,
     /// `controller.listener.names`, in upper case like all names of listeners.
     pub controller_listeners: Vec<String>,
+    /// The controller listener that the container image has added and secured by itself, if any.
+    pub private_controller: Option<String>,
     /// `controller.quorum.voters`; empty where the quorum is found by its bootstrap servers.
     pub quorum_voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`.
@@ -219,7 +221,8 @@ impl Config {
         let (settings, mut warnings) =
             Settings::gather(sources, &mut obstacles)?.whole(&obstacles)?;
         let config = obstacles.keep(Config::from_settings(settings));
-        let config = config.ok_or_else(|| obstacles.refusal())?.on_machine(sources);
+        let mut config = config.ok_or_else(|| obstacles.refusal())?.on_machine(sources);
+        config.private_controller.clone_from(&sources.private_controller);
         warnings.extend(security::check(&config, sources, &mut obstacles));
         warnings.extend(remote::check(&config, &mut obstacles));
         let config = Config {
@@ -251,6 +254,7 @@ impl Config {
         Ok(Config {
             cluster_id,
             machine_name,
+            private_controller: self.private_controller.clone(),
             capacity: self.capacity,
             ..Config::from_settings(settings)?
         })
@@ -282,6 +286,7 @@ impl Config {
             protocols: listeners.protocols,
             inter_broker_listener: listeners.inter_broker,
             controller_listeners: listeners.controller,
+            private_controller: None,
             quorum_voters: checked.quorum_voters,
             quorum_bootstrap_servers: servers.into_iter().filter_map(parse_place).collect(),
             metadata_log_dir: settings

@@ -23,8 +23,12 @@ impl Config {
     }
 
     fn open_listeners(&self) -> Vec<String> {
+        let configured = self
+            .listeners
+            .iter()
+            .filter(|endpoint| self.configured_listeners().any(|name| name == endpoint.name));
         let (closed, mut open): (Vec<_>, Vec<_>) =
-            self.listeners.iter().partition(|endpoint| self.demands_login(&endpoint.name));
+            configured.partition(|endpoint| self.demands_login(&endpoint.name));
         let Some(first) = closed.first().filter(|_| self.serves_anonymous()) else {
             return Vec::new();
         };

@@ -76,6 +76,12 @@ impl Config {
         self.listeners.iter().map(|endpoint| endpoint.name.as_str()).chain(dialled)
     }
 
+    /// The listeners in use that the operator has configured. Only these tell whether the operator
+    /// means the node to be secured.
+    pub fn configured_listeners(&self) -> impl Iterator<Item = &str> {
+        self.listeners_in_use().filter(|name| Some(*name) != self.private_controller.as_deref())
+    }
+
     fn has_layer(&self, listener: &str, layer: Layer) -> bool {
         match layer {
             Layer::Tls => self.takes_tls(listener),
@@ -172,7 +178,7 @@ fn check_prefixed(
 
 /// Why a setting without a prefix is unused, if it is.
 fn check_plain(config: &Config, name: &str, layer: Layer) -> Option<String> {
-    let any = |has: &dyn Fn(&str) -> bool| config.listeners_in_use().any(has);
+    let any = |has: &dyn Fn(&str) -> bool| config.configured_listeners().any(has);
     let is_ssl =
         |listener: &str| config.takes_tls(listener) && !config.protocol(listener).has_sasl();
     let why = if config.is_broker && !any(&|listener| config.is_secured(listener)) {

@@ -24,6 +24,8 @@ pub struct Sources {
     pub is_default_node: bool,
     /// Whether the variables of other images have been turned into properties.
     pub is_container: bool,
+    /// The controller listener that the container image has added and secured by itself, if any.
+    pub private_controller: Option<String>,
     /// The name of the machine, if it could be read.
     pub machine_name: Option<String>,
     /// Settings for tools inside the container, as Bitnami's image provides them; mostly empty.
@@ -57,22 +59,9 @@ impl Sources {
     /// Names the file and what is wrong with it.
     pub fn with_file(path: &Path, environment: Environment) -> Result<Sources, ConfigError> {
         let file = properties::read_file(path);
-        let mut file = file.map_err(|error| ConfigError(error.to_string()))?;
-        // The image's defaults override the file: existing containers keep their data in those paths.
-        let mut warnings = Vec::new();
-        for (name, value) in &environment.defaults {
-            let replaced = file.insert(name.clone(), value.clone());
-            if replaced.is_some_and(|own| own != *value) && environment.variable_of(name).is_none()
-            {
-                warnings.push(format!(
-                    "The image's default overrides {name} of {}; to change it, set {}.",
-                    path.display(),
-                    environment::variable_like("KAFKA_", name)
-                ));
-            }
-        }
+        let file = file.map_err(|error| ConfigError(error.to_string()))?;
         let machine_name = crate::machine_name::read(Path::new("/"));
-        Ok(Sources { file, environment, machine_name, warnings, ..Sources::default() })
+        Ok(Sources { file, environment, machine_name, ..Sources::default() })
     }
 
     /// The sources from the lowest precedence to the highest.

@@ -94,7 +94,7 @@ impl Access {
     pub fn new(config: &Config, has_authorizer: bool) -> Access {
         let token = config.settings.given(broker::MILLRACE_HTTP_TOKEN).map(Secret::from);
         let is_secured =
-            has_authorizer || config.listeners_in_use().any(|name| config.is_secured(name));
+            has_authorizer || config.configured_listeners().any(|name| config.is_secured(name));
         Access { shows_names: token.is_some() || !is_secured, token }
     }
 

@@ -15,7 +15,7 @@ use millrace_model::map_of;
 use millrace_server::Broker;
 use serde_json::json;
 
-use crate::{console, gateways, node_config};
+use crate::{console, gateways, image_data, node_config};
 
 /// A shorter value may be in a message by chance.
 const MIN_TELLING_VALUE_BYTES: usize = 6;
@@ -77,6 +77,7 @@ async fn examine(sources: &Sources) -> Findings {
         findings.warnings.extend(gateways::warnings(settings));
     }
     if let Some(config) = &mut findings.config {
+        findings.reasons.extend(image_data::check(sources, config).err());
         config.capacity = Capacity::of_this_process();
         findings.warnings.extend(config.budget_plan().warnings);
         findings.warnings.extend(config.production_warnings());

@@ -14,6 +14,27 @@ const OTHERS: [&str; 4] =
 /// Mounts at these places are not meant for a broker's data.
 const GENERAL: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
 
+/// The folder of the image's sample files, and their `log.dirs`.
+const SAMPLES: &str = "/opt/kafka/config";
+const SAMPLE_LOG_DIRS: &str = "/tmp/kraft-combined-logs";
+
+/// Chooses the data directory for a start that names its `file`.
+pub(super) fn choose_for_file(draft: &mut Draft, file: &Path) {
+    if !draft.sources.environment.defaults.contains_key("log.dirs") {
+        return;
+    }
+    // A sample file is part of the image. Obeying its directory would bypass the volume at /data.
+    let is_sample = std::path::absolute(file).is_ok_and(|file| file.starts_with(SAMPLES));
+    if is_sample && draft.sources.file.get("log.dirs").is_some_and(|own| own == SAMPLE_LOG_DIRS) {
+        draft.sources.file.remove("log.dirs");
+    }
+    // The image's default for log.dirs would hide the older setting log.dir.
+    if let Some(folder) = draft.get("log.dir").map(str::to_owned) {
+        draft.sources.file.entry("log.dirs".to_owned()).or_insert(folder);
+    }
+    choose(draft);
+}
+
 /// If `log.dirs` is the image's default, moves it to a volume that was mounted for another image's
 /// data. Existing data in the image's own folder stay in use.
 pub(super) fn choose(draft: &mut Draft) {

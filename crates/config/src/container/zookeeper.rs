@@ -32,9 +32,9 @@ pub(super) fn replace(draft: &mut Draft) {
     let free = (FIRST_PORT..u16::MAX).find(|port| taken.iter().all(|(_, other)| other != port));
     let address = format!("127.0.0.1:{}", free.unwrap_or(FIRST_PORT));
     draft.warn(format!(
-        "The setting {} is ignored: this broker is a cluster of its own, with a PLAINTEXT controller \
-         at {address}, and reads no topics, users or ACLs from ZooKeeper. For several brokers, set \
-         process.roles, node.id and controller.quorum.voters.",
+        "The setting {} is ignored: this broker is a cluster of its own, and reads no topics, users \
+         or ACLs from ZooKeeper. For several brokers, set process.roles, node.id and \
+         controller.quorum.voters.",
         draft.sources.spelling("zookeeper.connect")
     ));
     draft.set("zookeeper.connect", "");
@@ -43,15 +43,10 @@ pub(super) fn replace(draft: &mut Draft) {
     draft.set("node.id", id);
     draft.set("controller.listener.names", LISTENER);
     draft.set("listeners", format!("{},{LISTENER}://{address}", draft.text("listeners")));
-    let protocols = "listener.security.protocol.map";
-    draft.set(protocols, format!("{},{LISTENER}:PLAINTEXT", draft.text(protocols)));
+    draft.sources.private_controller = Some(LISTENER.to_owned());
     draft.set_default_replicas(1);
-    if let Some(class) = draft.get("authorizer.class.name") {
-        if OLD_AUTHORIZERS.contains(&class) {
-            draft.set("authorizer.class.name", AUTHORIZER);
-        }
-        // The broker must pass its own authorizer without giving rights to anonymous clients.
-        draft.set_default("millrace.node.secret", draft.host.random.uuid().to_string());
+    if draft.get("authorizer.class.name").is_some_and(|class| OLD_AUTHORIZERS.contains(&class)) {
+        draft.set("authorizer.class.name", AUTHORIZER);
     }
 }
 
