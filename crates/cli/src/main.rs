@@ -7,6 +7,7 @@ mod bench;
 mod completion;
 mod config;
 mod console;
+mod daemon;
 mod dev;
 mod development_build;
 mod encryption;
@@ -17,6 +18,7 @@ mod gateway_alone;
 mod gateways;
 mod health;
 mod help;
+mod image_data;
 mod links;
 mod memory;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -121,7 +123,10 @@ fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
     let grammar = shared_grammar();
     entrypoint::enter(&arguments, &grammar)?;
     let mut matches = match stock::Call::of(&arguments)? {
-        Some(call) if call.needs_launch() => return call.launch(),
+        Some(call) if call.needs_launch() => {
+            keep_new_files_private();
+            return call.launch();
+        }
         Some(call) => call.parse(grammar)?,
         None => {
             dialect::use_own();
@@ -182,7 +187,20 @@ fn with_default_address(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_default_address)
 }
 
+/// Takes all permissions of "other" from the files and directories that this process creates, because
+/// they hold records, credentials and keys. The permissions of the group still follow the umask.
+fn keep_new_files_private() {
+    use rustix::fs::Mode;
+    use rustix::process::umask;
+    let inherited = umask(Mode::RWXO);
+    umask(inherited | Mode::RWXO);
+}
+
 fn run(command: Command) -> Result<(), Failure> {
+    // The directory of the links holds commands for all users.
+    if !matches!(command, Command::Links(_)) {
+        keep_new_files_private();
+    }
     match command {
         Command::Start(args) => start::run(&args),
         Command::Stop(args) => stop::run(&args),

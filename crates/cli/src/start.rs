@@ -18,7 +18,7 @@ use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::pool::Pool;
-use crate::{dev, encryption, memory, node_config, systemd};
+use crate::{daemon, dev, encryption, memory, node_config, systemd};
 use millrace_command_support::failure::Failure;
 
 /// The pauses between the lines that say what a start waits for.
@@ -37,6 +37,9 @@ pub struct StartArgs {
     /// Do not start if `millrace dev`, which starts this node, has ended meanwhile
     #[arg(long, hide = true)]
     needs_dev: bool,
+    /// Tell the script that was called with -daemon when the ports and directories are open
+    #[arg(long, hide = true)]
+    report_to_launcher: bool,
 }
 
 /// Runs the command. Heartbeats and elections have a thread of their own, so that no load delays them.
@@ -74,7 +77,7 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     service.tasks.spawn(memory::give_back_at_rest(sleepers));
     // The main thread is in no pool, and would keep what the command line has needed.
     memory::give_back();
-    let done = control.runtime.block_on(serve(config, host));
+    let done = control.runtime.block_on(serve(config, host, args));
     log_group::finish();
     for pool in [data, service, reconciler, metadata, control] {
         pool.runtime.shutdown_background();
@@ -82,7 +85,7 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     done
 }
 
-async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
+async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let node = config.node_id;
@@ -114,6 +117,9 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
             return Err(failure);
         }
     };
+    if args.report_to_launcher {
+        daemon::report_start();
+    }
     let ends = async {
         systemd::notify("STATUS=waiting for a majority of the controllers");
         if becomes_ready(&broker).await {

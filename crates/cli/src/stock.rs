@@ -4,10 +4,9 @@
 mod mistakes;
 
 use std::ffi::OsString;
-use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches};
@@ -15,6 +14,7 @@ use millrace_command_support::failure::Failure;
 use millrace_command_support::{arguments, connect};
 
 use self::mistakes::Parser;
+use crate::daemon;
 
 /// The release of Kafka that `--version` names first, because scripts choose options by it.
 const KAFKA_VERSION: &str = "4.4.0";
@@ -126,24 +126,13 @@ impl Call {
         let word = if self.verb == "start" { self.verb } else { self.name };
         command.arg0(binary.with_file_name("millrace")).arg(word).args(self.arguments);
         if !self.is_daemon {
-            return Err(command.exec().into());
+            Err(command.exec().into())
+        } else if self.verb == "start" {
+            command.arg(daemon::REPORT_OPTION);
+            daemon::spawn_node(command)
+        } else {
+            daemon::spawn_tool(command, self.verb)
         }
-        let folder = std::env::var_os("LOG_DIR").filter(|folder| !folder.is_empty());
-        let folder = folder.map_or_else(|| "logs".into(), PathBuf::from);
-        let name = if self.verb == "start" { "kafkaServer" } else { self.verb };
-        let path = folder.join(format!("{name}.out"));
-        let log =
-            fs::create_dir_all(folder).and_then(|()| File::create(&path)).map_err(|error| {
-                Failure::new(format!("cannot write {}: {error}; set LOG_DIR", path.display()))
-            })?;
-        // In a group of its own the process gets no signals from the terminal.
-        command
-            .process_group(0)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
-        Ok(())
     }
 
     /// Reads the arguments by the grammar of `millrace`, and reports mistakes in the stock tool's

@@ -18,6 +18,7 @@ mod commands {
     mod patterns;
     mod places;
     mod policy_service;
+    mod private_files;
     mod queues;
     mod restarts;
     mod restores;

@@ -95,11 +95,22 @@ fn scripts_stop_start_and_wait_for_a_node() {
 }
 
 #[test]
-fn a_daemon_writes_to_a_file() {
-    let (status, printed) =
-        run("LOG_DIR=l bin/kafka-server-start.sh -daemon missing.properties && \
-         until grep missing l/kafkaServer.out; do sleep 0.05; done");
-    assert!(status == 0 && printed.contains("cannot read missing.properties"), "{printed}");
+fn a_daemon_keeps_the_earlier_log_and_a_failed_start_has_an_exit_code() {
+    let (status, printed) = run("export LOG_DIR=l; for file in first second; do \
+         bin/kafka-server-start.sh -daemon $file.properties; echo exit $?; done; \
+         grep -c 'cannot read' l/kafkaServer.out");
+    let lines = Vec::from_iter(printed.lines());
+    let [_, first, "exit 1", _, second, "exit 1", "2"] = lines[..] else { panic!("{printed}") };
+    assert!(first.contains("cannot read first") && second.contains("cannot read second"));
+    assert_eq!(status, 0);
+}
+
+#[test]
+fn a_second_daemon_of_a_running_node_fails() {
+    let node = Node::start("");
+    let line = "millrace kafka-server-start.sh -daemon server.properties";
+    node.check(line, 1, &["The node did not start", "logs/kafkaServer.out"]);
+    node.wait_health(0);
 }
 
 #[test]
