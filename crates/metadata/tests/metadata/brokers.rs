@@ -63,7 +63,7 @@ fn registrations_that_cannot_be_are_refused() {
         ErrorCode::UnsupportedVersion,
         "Unable to register because the broker does not support finalized version 30 of \
          metadata.version. The broker wants a version between 1 and 1, inclusive.",
-        |r| r.features.clear(),
+        |r| r.features.retain(|range| range.name != "metadata.version"),
     );
 }
 

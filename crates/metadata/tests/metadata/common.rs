@@ -3,6 +3,7 @@
 use millrace_metadata::{
     Acl, Batch, Broker, Decision, DegradedDirectories, DelegationToken, FeatureRange, Image,
     Listener, Partition, Record, ScramMechanism, ScramUser, SharedState, UnknownFields,
+    feature_names,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, Operation, PartitionId,
@@ -89,17 +90,35 @@ pub fn after(image: &Image, records: Vec<Record>) -> Image {
     image.apply(&decoded, image.version().next()).unwrap()
 }
 
-/// A cluster of `brokers` that serve.
+/// The level of `millrace.records.version` that a new cluster finalizes.
+pub fn newest_level() -> i16 {
+    let mut supported = FeatureRange::supported().into_iter();
+    supported.find(|range| range.name == feature_names::RECORDS).unwrap().max
+}
+
+/// The record that finalizes this level of `millrace.records.version`.
+pub fn level_record(level: i16) -> Record {
+    Record::FeatureLevel { name: feature_names::RECORDS.into(), level }
+}
+
+/// A cluster of `brokers` that serve, at the newest level.
 pub fn cluster(brokers: &[i32]) -> Image {
+    cluster_at(newest_level(), brokers)
+}
+
+/// A cluster of `brokers` that serve, at this level of `millrace.records.version`.
+pub fn cluster_at(level: i16, brokers: &[i32]) -> Image {
     let register = |id: &i32| Record::RegisterBroker(broker(*id, i64::from(*id)));
     let mut records = vec![Record::Cluster { id: "test".into() }];
+    records.extend((level > 0).then(|| level_record(level)));
     records.extend(brokers.iter().map(register));
     after(&Image::default(), records)
 }
 
-/// `image` at the level with records for many partitions.
-pub fn sharing_states(image: &Image) -> Image {
-    after(image, vec![Record::FeatureLevel { name: "millrace.records.version".into(), level: 4 }])
+/// `image` after the operator has finalized a higher level.
+pub fn raised_to(level: i16, image: &Image) -> Image {
+    assert!(level > image.feature(feature_names::RECORDS));
+    after(image, vec![level_record(level)])
 }
 
 /// `image` with a topic of these partitions.

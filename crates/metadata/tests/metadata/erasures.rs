@@ -16,7 +16,11 @@ use crate::common::*;
 
 /// Brokers 1 to 3, and the topic `t` on the first two.
 fn image() -> Image {
-    with_topic(&sharing_states(&cluster(&[1, 2, 3])), 7, "t", vec![partition(&[1, 2], &[1, 2])])
+    image_at(newest_level())
+}
+
+fn image_at(level: i16) -> Image {
+    with_topic(&cluster_at(level, &[1, 2, 3]), 7, "t", vec![partition(&[1, 2], &[1, 2])])
 }
 
 fn erased_topic() -> ErasedTopic {
@@ -78,7 +82,8 @@ fn an_order_shrinks_when_all_running_brokers_have_reported() {
     report(&mut image, 3);
     let topic = ErasedTopic { keys: ErasedKeys::default(), ends: Vec::new(), ..erased_topic() };
     let completed_at = Some(Timestamp(9));
-    let shrunk = Erasure { completed_at, topics: [topic].into(), records: 15, ..order(1) };
+    let shrunk =
+        Erasure { number: 1, completed_at, topics: [topic].into(), records: 15, ..order(1) };
     assert_eq!(**image.erasure(uuid(1)).unwrap(), shrunk);
     assert_eq!(commit(&mut image, |image| order_erasure(image, &order(1))), Ok(false));
 }
@@ -158,14 +163,13 @@ fn a_bad_order_changes_nothing() {
     let many = Erasure { keys: count as u32, ..with(ErasedTopic { keys, ..erased_topic() }) };
     check(&image, many, ErrorCode::PolicyViolation);
     check(&ordered(image), ending(0, 1), ErrorCode::InvalidRequest);
-    let older = with_topic(&cluster(&[1, 2]), 7, "t", vec![partition(&[1, 2], &[1, 2])]);
+    let older = with_topic(&cluster_at(0, &[1, 2]), 7, "t", vec![partition(&[1, 2], &[1, 2])]);
     check(&older, order(1), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
 fn open_and_complete_orders_have_limits() {
-    let mut image =
-        with_topic(&sharing_states(&cluster(&[1])), 7, "t", vec![partition(&[1], &[1])]);
+    let mut image = with_topic(&cluster(&[1]), 7, "t", vec![partition(&[1], &[1])]);
     let last = MAX_COMPLETE_ERASURES as u128 + 1;
     for number in 1..=last {
         image = after(&image, order_erasure(&image, &order(number)).records);
@@ -186,9 +190,9 @@ fn only_an_open_order_is_cancelled_and_no_report_completes_it_then() {
         let decided = commit(image, |image| cancel_erasure(image, uuid(1), Timestamp(5)));
         decided.map_err(|why| why.code)
     };
-    assert_eq!(cancel(&mut ordered(image())), Err(ErrorCode::UnsupportedVersion));
-    let level = Record::FeatureLevel { name: "millrace.records.version".into(), level: 8 };
-    let finalized = after(&image(), vec![level]);
+    assert_eq!(cancel(&mut ordered(image_at(7))), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(cancel(&mut ordered(image_at(8))), Ok(true));
+    let finalized = image();
     assert_eq!(cancel(&mut finalized.clone()), Err(ErrorCode::InvalidRequest));
     let mut complete = ordered(finalized.clone());
     (1..=3).for_each(|broker| report(&mut complete, broker));
@@ -199,10 +203,6 @@ fn only_an_open_order_is_cancelled_and_no_report_completes_it_then() {
     (1..=3).for_each(|broker| report(&mut image, broker));
     assert!(image.open_erasures().is_empty() && image.erasure(uuid(1)).unwrap().is_cancelled);
     assert_eq!(image.newest_fulfilled_erasure(), None);
-}
-
-fn at_level_10(image: &Image) -> Image {
-    after(image, vec![Record::FeatureLevel { name: "millrace.records.version".into(), level: 10 }])
 }
 
 fn give(image: &mut Image, id: u128) -> u32 {
@@ -224,9 +224,9 @@ fn numbers(image: &Image, broker: i32) -> Option<(u32, u32)> {
 
 #[test]
 fn orders_have_numbers_from_level_10_on() {
-    let mut image = image();
+    let mut image = image_at(9);
     assert_eq!(give(&mut image, 1), 0);
-    let mut image = at_level_10(&image);
+    let mut image = raised_to(10, &image);
     report_by(&mut image, 1, &[1, 2, 3]);
     assert_eq!(numbers(&image, 1), None);
     assert_eq!([2, 3, 2].map(|id| give(&mut image, id)), [1, 2, 1]);
@@ -234,7 +234,7 @@ fn orders_have_numbers_from_level_10_on() {
 
 #[test]
 fn a_broker_needs_the_orders_that_it_has_reported_or_that_are_fulfilled() {
-    let mut image = at_level_10(&image());
+    let mut image = image();
     assert_eq!([1, 2, 3].map(|id| give(&mut image, id)), [1, 2, 3]);
     report_by(&mut image, 2, &[1]);
     assert_eq!([numbers(&image, 1), numbers(&image, 2)], [Some((2, 3)), Some((0, 3))]);
@@ -255,8 +255,7 @@ fn a_broker_needs_the_orders_that_it_has_reported_or_that_are_fulfilled() {
 
 #[test]
 fn numbers_outlast_forgotten_orders_and_snapshots() {
-    let one_broker = at_level_10(&sharing_states(&cluster(&[1])));
-    let mut image = with_topic(&one_broker, 7, "t", vec![partition(&[1], &[1])]);
+    let mut image = with_topic(&cluster(&[1]), 7, "t", vec![partition(&[1], &[1])]);
     give(&mut image, 1);
     report_by(&mut image, 1, &[1]);
     let last = MAX_COMPLETE_ERASURES as u32 + 1;
@@ -273,7 +272,7 @@ fn numbers_outlast_forgotten_orders_and_snapshots() {
 
 #[test]
 fn each_change_of_the_erasures_is_noticed() {
-    let mut image = at_level_10(&image());
+    let mut image = image();
     give(&mut image, 1);
     let known = image.erasure_state().clone();
     commit(&mut image, |image| fence(image, &ids(&[3])));

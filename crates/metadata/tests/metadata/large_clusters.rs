@@ -43,7 +43,7 @@ fn fill_isrs(image: &Image, leader: i32) -> Vec<Record> {
 
 #[test]
 fn a_failover_and_the_return_take_a_few_records() {
-    let whole = with_small_topics(&sharing_states(&cluster(&[1, 2, 3])), 4_500);
+    let whole = with_small_topics(&cluster(&[1, 2, 3]), 4_500);
     assert!(whole.states().count() <= 6);
     let batch = Batch { based_on: whole.version(), records: fence(&whole, &[b(1)]).records };
     assert!(batch.records.len() == 2 && batch.encode().unwrap().len() < 300, "{batch:?}");
@@ -72,7 +72,7 @@ fn a_failover_and_the_return_take_a_few_records() {
 
 #[test]
 fn a_delta_finds_topics_that_come_and_go_in_all_chunks() {
-    let old = with_small_topics(&sharing_states(&cluster(&[1, 2, 3])), 2_000);
+    let old = with_small_topics(&cluster(&[1, 2, 3]), 2_000);
     let grown = with_small_topics(&old, 1_000);
     let by_id = Vec::from_iter(old.partitions().map(|(id, _)| id.topic));
     let gone = Vec::from_iter(by_id[..900].iter().chain(by_id[900..].iter().step_by(10)).copied());
@@ -133,7 +133,7 @@ fn check_refused<T: std::fmt::Debug>(decision: Decision<Vec<Result<T, Refusal>>>
 
 #[test]
 fn a_broker_gets_only_as_many_replicas_as_its_fence_can_name_until_the_upgrade_is_finalized() {
-    let image = with_topic(&cluster(&[1, 2]), 1, "t", vec![partition(&[2], &[2])]);
+    let image = with_topic(&cluster_at(0, &[1, 2]), 1, "t", vec![partition(&[2], &[2])]);
     let image = with_wide_topic(&image, MAX_SINGLY_CHANGED_REPLICAS - 1);
     let twice = create(&image, &[manual("a", &[(0, &[1])]), manual("b", &[(0, &[1])])]);
     assert!(twice.reply[0].is_ok() && twice.reply[1].is_err());
@@ -149,7 +149,7 @@ fn a_broker_gets_only_as_many_replicas_as_its_fence_can_name_until_the_upgrade_i
     assert!(create(&full, &[manual("__consumer_offsets", &[(0, &[1])])]).reply[0].is_ok());
     assert_eq!(fence(&full, &ids(&[2, 1])).reply, [b(2)], "broker 1 needs a batch of its own");
 
-    let finalized = sharing_states(&full);
+    let finalized = raised_to(4, &full);
     assert!(create(&finalized, &new).reply[0].is_ok());
     assert_eq!(reassign(&finalized, &moves).reply, [Ok(())]);
     assert_eq!(fence(&finalized, &ids(&[2, 1])).reply, ids(&[2, 1]));
@@ -157,14 +157,14 @@ fn a_broker_gets_only_as_many_replicas_as_its_fence_can_name_until_the_upgrade_i
 
 #[test]
 fn a_finalized_cluster_refuses_partitions_beyond_its_limit() {
-    let image = with_wide_topic(&sharing_states(&cluster(&[1])), MAX_CLUSTER_PARTITIONS - 1);
+    let image = with_wide_topic(&cluster(&[1]), MAX_CLUSTER_PARTITIONS - 1);
     assert!(create(&image, &[topic("last", 1, 1)]).reply[0].is_ok());
     check_refused(create(&image, &[topic("t", 2, 1)]), "at most 1200000 are allowed");
 }
 
 #[test]
 fn a_broker_with_many_replicas_in_too_many_states_gets_no_more() {
-    let image = sharing_states(&cluster(&Vec::from_iter(1..=121)));
+    let image = cluster(&Vec::from_iter(1..=121));
     let image = with_wide_topic(&image, MAX_SINGLY_CHANGED_REPLICAS);
     // The wide topic has one state, and each of these partitions has its own.
     let distinct = |number: i32| {

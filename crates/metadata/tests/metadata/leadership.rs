@@ -9,8 +9,8 @@ use millrace_model::*;
 
 /// A cluster of brokers 1 to 4 with one partition, told in words: `1,2,3 isr 1,2 elr 3 leader 1`.
 /// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `low 1` (on
-/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `verifying` for a cluster
-/// that verifies replicas.
+/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `level 0` for a cluster
+/// below the newest level.
 pub fn world(text: &str) -> Image {
     let words: Vec<&str> = text.split(' ').collect();
     let list = |name: &str| -> Vec<i32> {
@@ -26,9 +26,8 @@ pub fn world(text: &str) -> Image {
         value: Some(value),
     };
     let mut records: Vec<Record> = vec![Record::Cluster { id: "test".into() }];
-    if has("verifying") {
-        records.push(Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 6 });
-    }
+    let level = list("level").first().map_or_else(newest_level, |level| *level as i16);
+    records.extend((level > 0).then(|| level_record(level)));
     for id in 1..=4 {
         records.push(Record::RegisterBroker(Broker {
             fenced: list("fenced").contains(&id),
@@ -435,10 +434,12 @@ fn a_new_incarnation_never_leads_under_the_old_epoch() {
         let alone = format!("{how} 1; beat 1");
         check("1 isr 1 leader 1", &format!("{how} 1"), "1 isr 1 epoch 1");
         check("1 isr 1 leader 1", &alone, "1 isr 1 leader 1 epoch 2");
-        let both = "1,2 isr 1,2 leader 1 min 2";
-        check(both, &format!("{how} 1"), "1,2 isr 2 elr 1 leader 2 epoch 1");
-        check(both, &format!("{how} 2"), "1,2 isr 1 elr 2 leader 1 epoch 0");
     }
+    let both = "1,2 isr 1,2 leader 1 min 2";
+    check(both, "restart 1", "1,2 isr 2 elr 1 leader 2 epoch 1");
+    check(both, "restart 2", "1,2 isr 1 elr 2 leader 1 epoch 0");
+    check(both, "crash 1", "1,2 isr 2 elr 1 leader 2 epoch 1 unverified 1");
+    check(both, "crash 2", "1,2 isr 1 elr 2 leader 1 epoch 0 unverified 2");
 }
 
 #[test]
@@ -469,30 +470,49 @@ fn an_unclean_stop_costs_its_places_where_the_page_cache_was_trusted() {
 #[test]
 fn a_damaged_replica_leaves_the_isr_where_another_one_can_take_its_place() {
     let full = "1,2,3 isr 1,2,3 leader 1 min 2";
-    check(full, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1");
+    check(full, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1 damaged 1");
     // A new leadership, in which its acknowledgements do not count.
-    check(full, "damage 3", "1,2,3 isr 1,2 leader 1 epoch 1");
+    check(full, "damage 3", "1,2,3 isr 1,2 leader 1 epoch 1 damaged 3");
     // Not even below the minimum is it eligible.
     let two = "1,2,3 isr 1,2 leader 1 min 2";
-    check(two, "damage 2", "1,2,3 isr 1 leader 1 epoch 1");
-    check("1,2,3 isr 1 elr 2,3 leader 1 min 2", "damage 2", "1,2,3 isr 1 elr 3 leader 1 epoch 1");
+    check(two, "damage 2", "1,2,3 isr 1 leader 1 epoch 1 damaged 2");
+    check(
+        "1,2,3 isr 1 elr 2,3 leader 1 min 2",
+        "damage 2",
+        "1,2,3 isr 1 elr 3 leader 1 epoch 1 damaged 2",
+    );
     // Who left the ISR with all that was committed takes the place of the last one in it.
     let last = "1,2,3 isr 1 elr 2,3 leader 1 min 2";
-    check(last, "damage 1", "1,2,3 isr 2 elr 3 leader 2 epoch 1");
+    check(last, "damage 1", "1,2,3 isr 2 elr 3 leader 2 epoch 1 damaged 1");
     check(
         "1,2,3 isr 1 elr 2,3 leader 1 min 2 fenced 2",
         "damage 1",
-        "1,2,3 isr 3 elr 2 leader 3 epoch 1",
+        "1,2,3 isr 3 elr 2 leader 3 epoch 1 damaged 1",
     );
     // Who is outside may be about to come back.
-    check("1,2,3 isr 1,2 leader 1", "damage 3", "1,2,3 isr 1,2 leader 1 epoch 1");
+    check("1,2,3 isr 1,2 leader 1", "damage 3", "1,2,3 isr 1,2 leader 1 epoch 1 damaged 3");
     // The last one stays, and so does one that only others could replace who cannot lead.
     let alone = "1,2,3 isr 1 leader 1";
-    check(alone, "damage 1", "1,2,3 isr 1 leader 1 epoch 0");
-    check("1,2,3 isr 1 fenced 1", "damage 1", "1,2,3 isr 1 epoch 0");
+    check(alone, "damage 1", "1,2,3 isr 1 leader 1 epoch 0 damaged 1");
+    check("1,2,3 isr 1 fenced 1", "damage 1", "1,2,3 isr 1 epoch 0 damaged 1");
     let only_one_stays = "1,2 isr 1,2 leader 1";
     let before = told(&happen(&world(only_one_stays), "stop 2"));
-    check(only_one_stays, "stop 2; damage 1", &before);
+    check(only_one_stays, "stop 2; damage 1", &format!("{before} damaged 1"));
+}
+
+#[test]
+fn a_cluster_at_level_0_records_no_damage_and_no_crash() {
+    let full = "1,2,3 isr 1,2,3 leader 1 min 2 level 0";
+    check(full, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1");
+    check(full, "fence 3; crash 1", "1,2,3 isr 2 elr 1 leader 2 epoch 1");
+    check(
+        "1,2,3 isr 1 elr 2,3 leader 1 min 2 level 0",
+        "damage 1",
+        "1,2,3 isr 2 elr 3 leader 2 epoch 1",
+    );
+    let alone = "1,2 isr 1 leader 1 level 0";
+    check(alone, "damage 1", "1,2 isr 1 leader 1 epoch 0");
+    check(alone, "wipe 1; beat 1; assign 1", "1,2 epoch 1 last 1");
 }
 
 #[test]
@@ -525,7 +545,7 @@ fn a_wiped_directory_is_an_empty_replica() {
     check("1,2 isr 1 elr 2 leader 1 min 2", "wipe 2", "1,2 isr 1 leader 1 epoch 0");
     check("1,2 isr 1 elr 2 leader 1 min 2", "wipe 1", "1,2 isr 2 leader 2 epoch 1");
     // The last one: it does not lead by itself, neither empty nor because it led last.
-    check("1,2 isr 1 leader 1", "wipe 1; beat 1", "1,2 epoch 1 last 1");
+    check("1,2 isr 1 leader 1", "wipe 1; beat 1", "1,2 epoch 1 last 1 damaged 1");
     check("1,2 isr 1 leader 1", "wipe 1; beat 1; order", "1,2 isr 2 leader 2 epoch 2 recovering");
     check("1 isr 1 leader 1", "wipe 1; beat 1; order", "1 isr 1 leader 1 epoch 2 recovering");
 }

@@ -360,7 +360,8 @@ impl World {
         members.extend(self.nodes[&leader].adding.map(|(broker, _)| broker.get()));
         let all = members.iter().all(|member| self.follows(leader, *member));
         let lost = state.leader_epoch < self.unclean_epoch;
-        if !all || lost || state.isr.len() < min_insync {
+        // REPL-27: an unverified leader commits nothing.
+        if !all || lost || state.isr.len() < min_insync || state.has_unverified_leader() {
             return;
         }
         self.committed += 1;
@@ -407,10 +408,12 @@ impl World {
     fn ask_in(&mut self, leader: i32, follower: i32) {
         let state = self.view(leader).clone();
         let there = state.isr.contains(&b(follower)) || !state.replicas.contains(&b(follower));
+        // REPL-27: an unverified leader replicates only to the ELR.
+        let is_admitted = !state.has_unverified_leader() || state.elr.contains(&b(follower));
         // Who is to be caught up must be able to get everything from its leader.
         let whole =
             self.nodes[&leader].held == self.committed && state.leader_epoch >= self.unclean_epoch;
-        if there || !whole || !self.follows(leader, follower) {
+        if there || !whole || !is_admitted || !self.follows(leader, follower) {
             return;
         }
         if self.nodes[&leader].adding.is_some() {
@@ -486,9 +489,12 @@ impl World {
         assert!(state.leader == was.leader || state.leader_epoch > was.leader_epoch);
         assert_eq!(state == *was, state.partition_epoch == was.partition_epoch, "{step:?}");
         let can = |m: &&BrokerId| self.image.is_active(**m) && self.serves(**m, &state);
-        let waiting = state.isr.iter().chain(&state.elr).find(can);
+        let able = Vec::from_iter(state.isr.iter().chain(&state.elr).filter(can));
+        // REPL-26: an unverified member leads only if a second member can be compared with it.
+        let could_lead =
+            able.len() > 1 || able.iter().any(|member| !state.doubts.unverified.contains(member));
         if state.leader.is_none() {
-            assert_eq!(waiting, None, "{step:?}: no replica leads, although one could: {state:?}");
+            assert!(!could_lead, "{step:?}: no replica leads, although one could: {state:?}");
         }
         let may_empty = matches!(step, Step::Restart(..));
         assert!(may_empty || !state.isr.is_empty() || was.isr.is_empty(), "{step:?}");
@@ -508,7 +514,7 @@ impl World {
         let name = TopicName::new(T).unwrap();
         let state = |p: &Partition| {
             format!(
-                "{} {} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
+                "{} {} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
                 epochs.0.get() - p.leader_epoch.get(),
                 epochs.1.get() - p.partition_epoch.get(),
                 p.leader,
@@ -520,6 +526,7 @@ impl World {
                 p.removing,
                 p.recovery,
                 p.durability,
+                p.doubts,
             )
         };
         let nodes: Vec<String> = self

@@ -58,7 +58,7 @@ fn check_all_refused(image: &Image, why: &str) {
 
 #[test]
 fn security_records_wait_for_every_node_and_then_keep_older_nodes_out() {
-    let mut image = cluster(&[1]);
+    let mut image = cluster_at(0, &[1]);
     join_broker(&mut image, older()).unwrap();
     check_all_refused(&image, "node 2 runs an older release");
     let without = after(&image, unregister_broker(&image, b(2)).records);
@@ -84,7 +84,7 @@ fn security_records_wait_for_every_node_and_then_keep_older_nodes_out() {
 fn the_share_version_gives_way_to_an_older_node_until_it_is_used() {
     let name = feature_names::SHARE;
     let mut fresh =
-        after(&cluster(&[1]), vec![Record::FeatureLevel { name: name.into(), level: 2 }]);
+        after(&cluster_at(0, &[1]), vec![Record::FeatureLevel { name: name.into(), level: 2 }]);
     let mut used = with_topic(&fresh, 1, "__share_group_state", vec![partition(&[1], &[1])]);
     assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(used.feature(name), 2);
@@ -95,7 +95,7 @@ fn the_share_version_gives_way_to_an_older_node_until_it_is_used() {
 #[test]
 fn the_transaction_version_gives_way_to_an_older_node_until_it_is_used() {
     let level = Record::FeatureLevel { name: TRANSACTION.into(), level: 2 };
-    let fresh = after(&cluster(&[1]), vec![level]);
+    let fresh = after(&cluster_at(0, &[1]), vec![level]);
     for join in [join_broker, join_voter] {
         let mut image = fresh.clone();
         join(&mut image, FeatureRange::supported()).unwrap();
@@ -113,7 +113,7 @@ fn the_transaction_version_gives_way_to_an_older_node_until_it_is_used() {
 #[test]
 fn the_streams_version_gives_way_to_an_older_node_until_there_are_groups() {
     let level = Record::FeatureLevel { name: STREAMS.into(), level: 1 };
-    let mut fresh = after(&cluster(&[1]), vec![level]);
+    let mut fresh = after(&cluster_at(0, &[1]), vec![level]);
     let mut used = with_topic(&fresh, 1, "__consumer_offsets", vec![partition(&[1], &[1])]);
     assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(used.feature(STREAMS), 1);
@@ -123,7 +123,7 @@ fn the_streams_version_gives_way_to_an_older_node_until_there_are_groups() {
 
 #[test]
 fn a_registration_names_the_listener_for_nodes() {
-    let mut image = cluster(&[1]);
+    let mut image = cluster_at(0, &[1]);
     let node = Registration { node_listener: Some("INTERNAL".into()), ..registration(2, 2) };
     let sessions = Sessions::new(Duration::from_secs(1));
     commit(&mut image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).unwrap();
@@ -138,7 +138,7 @@ fn before_kafka_4_4() -> Vec<FeatureRange> {
 /// A cluster at this `metadata.version`, with voter 9.
 fn at_level(level: i16) -> Image {
     let level = Record::FeatureLevel { name: METADATA_VERSION.into(), level };
-    let mut image = after(&cluster(&[1]), vec![level]);
+    let mut image = after(&cluster_at(0, &[1]), vec![level]);
     join_voter(&mut image, FeatureRange::supported()).unwrap();
     image
 }

@@ -11,7 +11,7 @@ const AT_THE_LIMIT: [Result<(), ErrorCode>; 3] = [Ok(()), Err(ErrorCode::PolicyV
 
 /// An image with room for one more entry. `record` makes the entry of a name.
 fn nearly_full(limit: usize, record: impl Fn(String) -> SecurityRecord) -> Image {
-    let level = Record::FeatureLevel { name: "millrace.records.version".into(), level: 1 };
+    let level = Record::FeatureLevel { name: "millrace.records.in.use".into(), level: 1 };
     let image = after(&cluster(&[1]), vec![level]);
     let records = (1..limit).map(|number| Record::Security(record(number.to_string()))).collect();
     image.apply(&Batch { based_on: image.version(), records }, image.version().next()).unwrap()

@@ -193,10 +193,10 @@ fn check_delta(old: &Image, new: &Image) {
 
 /// Takes the steps in both clusters. Their partitions must stay equal and valid.
 fn stay_equal(steps: &[Step]) -> Result<(), String> {
-    let start = cluster(&Vec::from_iter(1..=BROKERS));
+    let start = cluster_at(0, &Vec::from_iter(1..=BROKERS));
     let topics = [topic("t0", 20, 3), topic("t1", 20, 3), topic("t2", 8, 2), topic("t3", 4, 1)];
     let mut single = after(&start, create(&start, &topics).records);
-    let mut shared = sharing_states(&single);
+    let mut shared = raised_to(4, &single);
     for step in steps {
         let records = decide(&single, *step);
         assert!(records.iter().all(|record| record.number() <= 24), "{records:?}");
@@ -239,9 +239,7 @@ proptest! {
         steps in prop::collection::vec((0..28_u8, 1..=BROKERS, any::<u32>()), 1..80),
     ) {
         let start = cluster(&Vec::from_iter(1..=BROKERS));
-        let start = after(&start, create(&start, &[topic("t0", 6, 3), topic("t1", 6, 2)]).records);
-        let level = Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 6 };
-        let mut image = after(&start, vec![level]);
+        let mut image = after(&start, create(&start, &[topic("t0", 6, 3), topic("t1", 6, 2)]).records);
         // The cluster gets `min.insync.replicas=2` first.
         for step in [(17, 1, u32::from_le_bytes([0, 0, 1, 0]))].into_iter().chain(steps) {
             image = after(&image, decide(&image, step));
@@ -272,14 +270,14 @@ fn planted_bugs_are_found() {
 
 #[test]
 fn the_new_records_need_their_level_and_change_no_state_twice() {
-    let image = with_topic(&cluster(&[1]), 1, "t", vec![partition(&[1], &[1]); 2]);
+    let image = with_topic(&cluster_at(0, &[1]), 1, "t", vec![partition(&[1], &[1]); 2]);
     let change =
         |index| PartitionChange::of(pid(1, index), image.partition(pid(1, index)).unwrap());
     let refusal = |image: &Image, record| image.speculate(&[record]).unwrap_err().to_string();
     let list = |other| Record::ListChange { change: change(0), others: vec![other] };
     assert!(refusal(&image, Record::StateChanges(vec![change(0)])).contains("no feature level"));
     assert!(refusal(&image, list(pid(1, 1))).contains("no feature level"));
-    let image = sharing_states(&image);
+    let image = raised_to(4, &image);
     assert!(refusal(&image, Record::StateChanges(vec![change(0), change(1)])).contains("twice"));
     assert!(refusal(&image, list(pid(1, 2))).contains("does not exist"));
 }
@@ -288,7 +286,7 @@ fn the_new_records_need_their_level_and_change_no_state_twice() {
 fn a_damaged_table_in_a_snapshot_is_an_error_or_a_valid_image() {
     let start = cluster(&[1, 2]);
     let image = after(&start, create(&start, &[topic("a.b", 3, 2), topic("c", 1, 1)]).records);
-    let whole = sharing_states(&image).encode_snapshot();
+    let whole = image.encode_snapshot();
     for place in 0..whole.len() {
         assert!(Image::decode_snapshot(whole.slice(..place)).is_err());
         for flipped in [1, 2, 0x80] {

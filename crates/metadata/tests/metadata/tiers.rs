@@ -25,11 +25,11 @@ fn older() -> Vec<FeatureRange> {
     vec![FeatureRange { name: RECORDS.into(), min: 0, max: 4 }]
 }
 
-/// Brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
-pub fn cluster_of(features: [Vec<FeatureRange>; 2]) -> Image {
+/// A cluster at this level. It has brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
+pub fn cluster_of(level: i16, features: [Vec<FeatureRange>; 2]) -> Image {
     let register =
         |(id, features)| Record::RegisterBroker(Broker { features, ..broker(id, id.into()) });
-    let image = after(&cluster(&[]), (1..).zip(features).map(register).collect());
+    let image = after(&cluster_at(level, &[]), (1..).zip(features).map(register).collect());
     with_topic(&image, 1, "t", vec![partition(&[1, 2], &[1, 2]); 2])
 }
 
@@ -45,7 +45,11 @@ fn ask(image: &mut Image, broker: i32, change: &TierChange) -> Result<(), ErrorC
 }
 
 fn tiered() -> Image {
-    let mut image = sharing_states(&cluster_of([with_store(), with_store()]));
+    tiered_at(newest_level())
+}
+
+fn tiered_at(level: i16) -> Image {
+    let mut image = cluster_of(level, [with_store(), with_store()]);
     alter(&mut image, "t", &[ENABLE]).unwrap();
     ask(&mut image, 2, &TierChange::Home("home".into())).unwrap();
     image
@@ -89,14 +93,13 @@ fn start_at(image: &mut Image, broker: i32, start: i64) -> Result<(), ErrorCode>
 fn enabling_needs_a_finalized_upgrade_and_a_store_on_every_broker() {
     let plain = FeatureRange::supported;
     let unsupported = ErrorCode::UnsupportedVersion;
-    for (features, is_finalized, code, words) in [
-        ([plain(), plain()], true, ErrorCode::InvalidConfig, "functionality is disabled"),
-        ([with_store(), plain()], true, unsupported, "broker 2 has none"),
-        ([with_store(), older()], true, unsupported, "node 2 runs an older release"),
-        ([with_store(), with_store()], false, unsupported, "millrace.records.version=4"),
+    for (features, level, code, words) in [
+        ([plain(), plain()], newest_level(), ErrorCode::InvalidConfig, "functionality is disabled"),
+        ([with_store(), plain()], newest_level(), unsupported, "broker 2 has none"),
+        ([with_store(), older()], 4, unsupported, "node 2 runs an older release"),
+        ([with_store(), with_store()], 0, unsupported, "millrace.records.version=4"),
     ] {
-        let before = cluster_of(features);
-        let before = if is_finalized { sharing_states(&before) } else { before };
+        let before = cluster_of(level, features);
         let mut image = before.clone();
         let refusal = alter(&mut image, "t", &[ENABLE]).unwrap_err();
         assert!(refusal.code == code && refusal.to_string().contains(words), "{refusal}");
@@ -114,7 +117,7 @@ fn a_tier_keeps_older_brokers_out_and_those_without_a_store() {
         let sessions = Sessions::new(Duration::from_secs(1));
         commit(image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).is_ok()
     };
-    let image = &mut tiered();
+    let image = &mut tiered_at(4);
     assert_eq!(image.feature(RECORDS), 5);
     assert!(!join(image, older()) && !join(image, FeatureRange::supported()));
     assert!(join(&mut image.clone(), with_store()));
@@ -230,15 +233,11 @@ fn change_owner(image: &mut Image, change: OwnerChange) -> Result<(), ErrorCode>
     ask(image, 1, &TierChange::Owner(change))
 }
 
-fn with_owners(image: &Image) -> Image {
-    after(image, vec![Record::FeatureLevel { name: RECORDS.into(), level: 8 }])
-}
-
 #[test]
 fn one_renewal_of_each_generation_wins() {
     let first = renewal(claim(1, 7));
-    assert_eq!(change_owner(&mut tiered(), first), Err(ErrorCode::UnsupportedVersion));
-    let image = &mut with_owners(&tiered());
+    assert_eq!(change_owner(&mut tiered_at(4), first), Err(ErrorCode::UnsupportedVersion));
+    let image = &mut tiered();
     for _ in 0..2 {
         change_owner(image, first).unwrap();
     }
@@ -254,7 +253,7 @@ fn one_renewal_of_each_generation_wins() {
 
 #[test]
 fn an_adoption_raises_the_epochs_and_each_of_its_moves_begins_a_leadership() {
-    let image = &mut with_owners(&tiered());
+    let image = &mut tiered();
     let epoch = |image: &Image| image.partition(pid(1, 0)).unwrap().leader_epoch.0;
     let begin = OwnerChange::BeginAdoption { claim: claim(90, 5), lacking_epochs: 500_000 };
     change_owner(image, begin).unwrap();
@@ -279,7 +278,7 @@ fn an_adoption_raises_the_epochs_and_each_of_its_moves_begins_a_leadership() {
 
 #[test]
 fn a_home_is_forgotten_only_without_tiers() {
-    let image = &mut with_owners(&tiered());
+    let image = &mut tiered();
     change_owner(image, renewal(claim(1, 7))).unwrap();
     assert_eq!(change_owner(image, OwnerChange::ForgetHome), Err(ErrorCode::InvalidRequest));
     alter(image, "t", &[DISABLE, DELETE]).unwrap();
@@ -290,7 +289,7 @@ fn a_home_is_forgotten_only_without_tiers() {
 
 #[test]
 fn a_stored_topic_is_made_with_its_pointers_and_only_in_the_home_of_its_cluster() {
-    let image = &mut with_owners(&tiered());
+    let image = &mut tiered();
     let enter = TierChange::Enter { home: "gone".into(), claim: claim(41, 7) };
     assert_eq!(ask(image, 1, &enter), Err(ErrorCode::InvalidRequest), "a topic has a tier");
     alter(image, "t", &[DISABLE, DELETE]).unwrap();

@@ -208,7 +208,7 @@ fn partitions_are_added_and_topics_deleted() {
 
 /// A cluster of brokers in these racks, numbered from 1.
 fn racks(racks: &[&str]) -> Image {
-    let mut records = vec![];
+    let mut records = vec![level_record(newest_level())];
     for (place, rack) in racks.iter().enumerate() {
         let id = place as i32 + 1;
         records.push(Record::RegisterBroker(Broker {
@@ -270,21 +270,25 @@ fn the_leaderships_of_a_dead_broker_are_spread_over_the_others() {
     image = after(&image, back);
     assert_eq!(balance(&image, 100).records, [], "not out of balance enough");
     let decision = balance(&image, 10);
-    assert_eq!((decision.records.len(), decision.reply), (12, false));
-    let image = after(&image, decision.records);
-    assert_eq!(image.load(b(1)).missed, 0);
+    assert!(!decision.reply);
+    let balanced = after(&image, decision.records);
+    assert_eq!(Delta::between(&image, &balanced).partitions.iter().count(), 12);
+    assert_eq!(balanced.load(b(1)).missed, 0);
 }
 
 #[test]
 fn a_thousand_partitions_fail_over_in_one_batch() {
-    let mut image = cluster(&[1, 2, 3]);
-    let topics: Vec<_> = (0..20).map(|n| topic(&format!("t{n}"), 50, 3)).collect();
-    image = after(&image, create(&image, &topics).records);
-    let decision = fence(&image, &[b(2)]);
-    assert_eq!(decision.records.len(), 1001);
-    let next = after(&image, decision.records);
-    assert_eq!(next.load(b(2)).leaders, 0);
-    assert_eq!(Delta::between(&image, &next).partitions.iter().count(), 1000);
+    // A record for the broker, and one for all partitions. At level 0, each partition needs its own.
+    for (level, records) in [(newest_level(), 2), (0, 1001)] {
+        let mut image = cluster_at(level, &[1, 2, 3]);
+        let topics: Vec<_> = (0..20).map(|n| topic(&format!("t{n}"), 50, 3)).collect();
+        image = after(&image, create(&image, &topics).records);
+        let decision = fence(&image, &[b(2)]);
+        assert_eq!(decision.records.len(), records);
+        let next = after(&image, decision.records);
+        assert_eq!(next.load(b(2)).leaders, 0);
+        assert_eq!(Delta::between(&image, &next).partitions.iter().count(), 1000);
+    }
 }
 
 #[test]

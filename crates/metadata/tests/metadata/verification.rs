@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use millrace_metadata::Sessions;
 use millrace_metadata::decide::*;
-use millrace_metadata::{Record, Sessions, feature_names};
 use millrace_model::*;
 
 use crate::common::*;
 use crate::leadership::{check, told, world};
 
 /// The brokers were stopped in the order 1, 2, 3.
-const STOPPED: &str = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3 verifying";
-const FULL: &str = "1,2,3 isr 1,2,3 leader 1 min 2 verifying";
+const STOPPED: &str = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3";
+const FULL: &str = "1,2,3 isr 1,2,3 leader 1 min 2";
 
 #[test]
 fn a_replica_that_proves_a_clean_stop_leads_alone() {
@@ -66,7 +66,7 @@ fn another_minimum_verifies_no_replica() {
 
 #[test]
 fn the_only_member_needs_no_witness() {
-    check("1 isr 1 leader 1 verifying", "crash 1; beat 1", "1 isr 1 leader 1 epoch 2");
+    check("1 isr 1 leader 1", "crash 1; beat 1", "1 isr 1 leader 1 epoch 2");
     check(STOPPED, "crash 3; beat 3; wipe 2", "1,2,3 isr 3 leader 3 epoch 1");
     check(STOPPED, "crash 3; beat 3; unregister 2", "1,2,3 isr 3 leader 3 epoch 1");
 }
@@ -79,9 +79,9 @@ fn an_unclean_election_prefers_the_unverified_member() {
 
 #[test]
 fn no_replica_is_doubted_before_the_cluster_is_finalized() {
-    let stopped = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3";
+    let stopped = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3 level 5";
     check(stopped, "crash 3; beat 3; unusable 3", "1,2,3 isr 3 elr 2 leader 3 epoch 1");
-    check("1,2 isr 1,2 leader 1", "claim 2", "1,2 isr 1,2 leader 1 epoch 0");
+    check("1,2 isr 1,2 leader 1 level 5", "claim 2", "1,2 isr 1,2 leader 1 epoch 0");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn the_last_of_three_unproven_replicas_leads() {
 
 #[test]
 fn a_damaged_replica_does_not_win_an_unclean_election() {
-    let offline = "1,2,3 isr 3 min 1 fenced 3 verifying";
+    let offline = "1,2,3 isr 3 min 1 fenced 3";
     check(offline, "damage 1; order", "1,2,3 isr 2 leader 2 epoch 1 damaged 1 recovering");
     let only_damaged = "damage 1; fence 2; unclean.leader.election.enable=true";
     check(offline, only_damaged, "1,2,3 isr 3 epoch 0 damaged 1");
@@ -156,7 +156,7 @@ fn a_damaged_replica_does_not_win_an_unclean_election() {
 
 #[test]
 fn a_damaged_leader_serves_until_an_order_names_its_partition() {
-    let alone = "1,2 isr 1 leader 1 min 1 verifying";
+    let alone = "1,2 isr 1 leader 1 min 1";
     check(alone, "damage 1; order", "1,2 isr 1 leader 1 epoch 0 damaged 1");
     check(alone, "damage 1; order-named", "1,2 isr 2 leader 2 epoch 1 damaged 1 recovering");
     check(alone, "order-named", "1,2 isr 1 leader 1 epoch 0");
@@ -209,16 +209,15 @@ fn in_metadata_from_a_copy_every_replica_is_compared_with_a_second_one() {
     };
     assert_eq!(doubted(FULL), "1,2,3 isr 3 elr 1,2 epoch 1 unverified 1,2,3");
     assert_eq!(doubted(STOPPED), "1,2,3 isr 3 elr 1,2 epoch 0 unverified 1,2,3");
-    assert_eq!(doubted("1,2 isr 1 leader 1 verifying"), "1,2 isr 1 elr 2 epoch 1 unverified 1,2");
-    assert_eq!(doubted("1 isr 1 leader 1 verifying"), "1 isr 1 epoch 1");
+    assert_eq!(doubted("1,2 isr 1 leader 1"), "1,2 isr 1 elr 2 epoch 1 unverified 1,2");
+    assert_eq!(doubted("1 isr 1 leader 1"), "1 isr 1 epoch 1");
 }
 
 #[test]
 fn epochs_and_producer_ids_jump_from_level_7_on() {
-    let image = world(FULL);
+    let image = world(&format!("{FULL} level 6"));
     assert_eq!(jump_epochs(&image, |range| range.start), Decision::unchanged(false));
-    let level = Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 7 };
-    let before = after(&image, vec![level]);
+    let before = raised_to(7, &image);
     let jumped = after(&before, jump_epochs(&before, |range| range.start).records);
     assert_eq!(jumped.next_producer_id().get(), before.next_producer_id().get() + 1_000_000_000);
     assert!(before.partitions().count() > 0);
@@ -231,7 +230,7 @@ fn epochs_and_producer_ids_jump_from_level_7_on() {
 
 #[test]
 fn an_empty_replica_does_not_take_the_place_of_one_with_records() {
-    let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3 verifying";
+    let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3";
     for (events, last) in [
         ("wipe 2; beat 2; wipe 3; beat 3; assign 3", "2,3"),
         ("wipe 3; beat 3; wipe 2; beat 2; assign 2", "2"),
@@ -243,14 +242,14 @@ fn an_empty_replica_does_not_take_the_place_of_one_with_records() {
         check(stale, &format!("{events}; damage 1; order"), elected);
     }
     check(stale, "wipe 2; beat 2; restart 3; beat 3; join 2", "2,3,1 isr 3,2 leader 3 epoch 1");
-    check("1,2 isr 1 leader 1", "wipe 1; beat 1; assign 1", "1,2 epoch 1 last 1");
-    let alone = "1 isr 1 leader 1 verifying";
+    check("1,2 isr 1 leader 1", "wipe 1; beat 1; assign 1", "1,2 epoch 1 last 1 damaged 1");
+    let alone = "1 isr 1 leader 1";
     check(alone, "wipe 1; beat 1; assign 1", "1 isr 1 leader 1 epoch 2 recovering");
 }
 
 #[test]
 fn a_disk_that_was_not_mounted_once_keeps_its_place() {
-    let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3 verifying";
+    let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3";
     let missed = "wipe 2; beat 2; assign 2; remount 2; beat 2";
     check(stale, &format!("{missed}; wipe 3; beat 3"), "2,3,1 isr 2 leader 2 epoch 1 recovering");
     check(stale, &format!("{missed}; restart 3; beat 3; join 2"), "2,3,1 isr 3,2 leader 3 epoch 1");
@@ -259,6 +258,6 @@ fn a_disk_that_was_not_mounted_once_keeps_its_place() {
 #[test]
 fn unclean_elections_that_are_enabled_later_take_an_empty_replica_last() {
     let events = "wipe 1; beat 1; assign 1; unclean.leader.election.enable=true";
-    check("1,2 isr 1 leader 1 fenced 2 verifying", events, "1,2 isr 1 leader 1 epoch 2 recovering");
-    check("1,2 isr 1 leader 1 verifying", events, "1,2 isr 2 leader 2 epoch 2 recovering");
+    check("1,2 isr 1 leader 1 fenced 2", events, "1,2 isr 1 leader 1 epoch 2 recovering");
+    check("1,2 isr 1 leader 1", events, "1,2 isr 2 leader 2 epoch 2 recovering");
 }

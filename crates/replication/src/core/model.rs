@@ -119,9 +119,11 @@ fn a_search_of_all_short_runs_finds_what_is_left_out() {
         (core(Planted::CommitsBelowMinIsr), 2, 4, MEMBER_LACKS),
         (controller(Lapse::SameEpochAfterRestart), 1, 4, WATERMARK_FALLS),
     ] {
-        let setup = Setup { planted, lapse, ..Setup::new(2, min_isr) };
+        let verifies = lapse != Some(Lapse::SameEpochAfterRestart);
+        let setup = Setup { planted, lapse, verifies, ..Setup::new(2, min_isr) };
         let found = Planted::during(setup.planted, || exhaustive::explore(&setup, depth));
-        assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
+        if !found.as_ref().is_err_and(|found| is_named(found, wanted)) {
+                assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
     }
 }
 
@@ -167,11 +169,15 @@ fn tiers_break_no_invariant() {
 }
 
 #[test]
-fn verifying_replicas_breaks_no_invariant() {
-    for (replicas, min_isr, sleeps, damages) in
-        [(2, 2, false, false), (3, 1, true, false), (3, 2, true, false), (3, 2, false, true)]
-    {
-        check_safe(Setup { verifies: true, sleeps, damages, ..Setup::new(replicas, min_isr) }, 400);
+fn a_cluster_that_verifies_no_replica_breaks_no_invariant() {
+    for (replicas, min_isr, sleeps, damages, tiers) in [
+        (2, 1, true, true, false),
+        (2, 2, false, false, false),
+        (3, 1, true, false, true),
+        (3, 2, false, true, false),
+    ] {
+        let setup = Setup { sleeps, damages, tiers, ..Setup::new(replicas, min_isr) };
+        check_safe(setup.unverifying(), 400);
     }
 }
 
@@ -195,7 +201,7 @@ fn leaving_a_rule_of_verification_out_is_noticed() {
     ] {
         check_noticed(Setup { planted: Some(planted), ..Setup::with_wrong_node(2) }, wanted);
     }
-    check_noticed(Setup { verifies: false, ..Setup::with_wrong_node(3) }, MEMBER_LACKS);
+    check_noticed(Setup::with_wrong_node(3).unverifying(), MEMBER_LACKS);
 }
 
 #[test]
@@ -252,12 +258,12 @@ fn leaving_a_step_of_the_core_out_is_noticed() {
 
 #[test]
 fn leaving_a_rule_of_the_controller_out_is_noticed() {
-    for (lapse, replicas, min_isr, wanted) in [
-        (Lapse::PartitionEpochUnchecked, 2, 1, MEMBER_LACKS),
-        (Lapse::SameEpochAfterRestart, 2, 1, WATERMARK_FALLS),
-        (Lapse::ElrKeptWhenMinIsrChanges, 3, 2, MEMBER_LACKS),
+    for (lapse, setup, wanted) in [
+        (Lapse::PartitionEpochUnchecked, Setup::new(2, 1), MEMBER_LACKS),
+        // A controller that verifies replicas fences a restarted leader, which begins a new epoch anyway.
+        (Lapse::SameEpochAfterRestart, Setup::new(2, 1).unverifying(), WATERMARK_FALLS),
+        (Lapse::ElrKeptWhenMinIsrChanges, Setup::new(3, 2), MEMBER_LACKS),
     ] {
-        let lapse = Some(lapse);
-        check_noticed(Setup { lapse, wipes: false, ..Setup::new(replicas, min_isr) }, wanted);
+        check_noticed(Setup { lapse: Some(lapse), wipes: false, ..setup }, wanted);
     }
 }

@@ -117,7 +117,7 @@ impl Image {
                 continue;
             }
             let view = ClusterView {
-                verifies_replicas: false,
+                verifies_replicas: true,
                 own_epoch: Some(self.brokers[id].epoch),
                 brokers: self.brokers.clone(),
             };
@@ -145,6 +145,22 @@ impl Image {
         partition.isr = change.isr.iter().map(|(id, _)| *id).collect();
         partition.next();
         self.granted.push(change);
+        true
+    }
+
+    /// REPL-28: a follower in the ISR takes over from a leader that lacks records.
+    fn grant(&mut self, from: BrokerId, claim: Claim) -> bool {
+        let Some(partition) = self.partitions.get_mut(&claim.id) else {
+            return false;
+        };
+        let former = partition.leader;
+        let is_eligible = former != from && partition.isr.contains(&from);
+        if !is_eligible || partition.partition_epoch != claim.partition_epoch {
+            return false;
+        }
+        partition.isr.retain(|member| *member != former);
+        partition.elect(from);
+        partition.next();
         true
     }
 }
@@ -310,8 +326,16 @@ impl ControllerLink for Link {
 
     fn condition_changed(&self) {}
 
-    fn claim_leaderships(&self, _: Vec<Claim>) -> BoxFuture<'static, Vec<bool>> {
-        Box::pin(async { Vec::new() })
+    fn claim_leaderships(&self, claims: Vec<Claim>) -> BoxFuture<'static, Vec<bool>> {
+        let controller = self.0.clone();
+        let from = self.1;
+        Box::pin(async move {
+            let mut granted = Vec::new();
+            controller.change(|image| {
+                granted = claims.into_iter().map(|claim| image.grant(from, claim)).collect();
+            });
+            granted
+        })
     }
 
     fn replica_damaged(&self, _: DamageReport) -> BoxFuture<'static, bool> {

@@ -42,7 +42,7 @@ impl Setup {
             damages: false,
             sleeps: false,
             tiers: false,
-            verifies: false,
+            verifies: true,
             has_wrong_node: false,
         }
     }
@@ -50,7 +50,12 @@ impl Setup {
     /// Replicas with `min.insync.replicas=2`, of which one may be wrong. Nothing else happens to disks.
     pub(super) fn with_wrong_node(replicas: i32) -> Setup {
         let base = Setup::new(replicas, 2);
-        Setup { verifies: true, has_wrong_node: true, wipes: false, crash_share: 4, ..base }
+        Setup { has_wrong_node: true, wipes: false, crash_share: 4, ..base }
+    }
+
+    /// A cluster whose level of `millrace.records.version` is too low to verify replicas.
+    pub(super) fn unverifying(self) -> Setup {
+        Setup { verifies: false, ..self }
     }
 
     /// The same setup with no rule left out.
