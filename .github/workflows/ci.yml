@@ -77,12 +77,17 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [properties, repeat, seeds, endurance]
+        part: [properties, repeat, seeds, quiet, endurance]
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+      # The part `quiet` gets Go with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: tests/run ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4

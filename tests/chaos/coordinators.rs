@@ -8,7 +8,7 @@ use millrace_testkit::{Cluster, Options};
 use millrace_tests::groups::{GroupRun, OFFSETS, Protocol};
 use millrace_tests::report;
 
-use crate::minutes;
+use crate::duration;
 
 /// From one kill to the next.
 const PACE: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ fn coordinators_killed_every_five_seconds() {
     let began = Instant::now();
     let mut kills = 0;
     let mut longest = Duration::ZERO;
-    while began.elapsed() < Duration::from_secs(60 * minutes()) {
+    while began.elapsed() < duration() {
         let run = &runs[kills % runs.len()];
         let coordinator = run.coordinator(&cluster);
         cluster.kill(coordinator);

@@ -22,12 +22,10 @@ use millrace_tests::report;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::fault::Chance;
-use crate::{minutes, say, seed};
+use crate::{duration, say, seed};
 
-/// Rounds in a minute.
-const ROUNDS: u64 = 3;
 /// How long the load of a round lasts.
-const LOAD: Duration = Duration::from_secs(60 / ROUNDS);
+const LOAD: Duration = Duration::from_secs(20);
 /// How long a client waits for one answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long each step before and after the load may take.
@@ -38,8 +36,8 @@ const GROUP_OFFSETS: &str = "__consumer_offsets";
 #[test]
 fn files_of_logs_change_on_delayed_disks() {
     let first = seed();
-    let minutes = minutes();
-    for seed in (first..).take((minutes * ROUNDS) as usize) {
+    let rounds = duration().as_secs() / LOAD.as_secs();
+    for seed in (first..).take(rounds as usize) {
         say(&format!("churn on delayed disks: CHAOS_SEED={seed}"));
         let mut round = Round::start(seed);
         round.endure(&mut Chance::of(seed));

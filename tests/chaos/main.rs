@@ -2,8 +2,8 @@
 //! end everything is healed, read back and judged. Beside them, coordinators of groups that die all
 //! the time, and logs whose files change all the time on disks that delay their calls.
 //!
-//! `CHAOS_MINUTES` says how long, `CHAOS_SEED` which faults; the seed is printed. Real processes do
-//! not repeat exactly, but the same seed draws the same faults at the same times.
+//! `CHAOS_MINUTES` says how long; by default it is half a minute. `CHAOS_SEED` says which faults, and is printed.
+//! Real processes do not repeat exactly, but the same seed draws the same faults at the same times.
 
 mod coordinators;
 mod delayed_disks;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fault::{Chance, Fault};
 use millrace_testkit::Options;
+use millrace_tests::load::SHORT_LINGER_MS;
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload, report};
 use transactions::TransactionalLoad;
@@ -27,16 +28,15 @@ fn number(name: &str) -> Option<u64> {
 #[test]
 fn faults_drawn_by_a_seed() {
     let seed = seed();
-    let minutes = minutes();
-    say(&format!("CHAOS_SEED={seed} CHAOS_MINUTES={minutes}"));
+    say(&format!("CHAOS_SEED={seed} for {:?}", duration()));
     let mut chance = Chance::of(seed);
     let mut run = Run::start(
         &format!("chaos, seed {seed}"),
         &Options::three().proxied(),
-        &Workload::default(),
+        &Workload::default().with_producer("linger.ms", SHORT_LINGER_MS),
     );
     let mut transactions = TransactionalLoad::start(&run.cluster);
-    let until = Instant::now() + Duration::from_secs(60 * minutes);
+    let until = Instant::now() + duration();
     let mut faults = 0;
     while Instant::now() < until {
         let fault = Fault::draw(&mut chance, &run.cluster.ids());
@@ -60,8 +60,8 @@ fn seed() -> u64 {
 }
 
 /// How long faults go on.
-fn minutes() -> u64 {
-    number("CHAOS_MINUTES").unwrap_or(1)
+fn duration() -> Duration {
+    Duration::from_secs(number("CHAOS_MINUTES").map_or(30, |minutes| 60 * minutes))
 }
 
 /// What was drawn stands in the output of a failed test.

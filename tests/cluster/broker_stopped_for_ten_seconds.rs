@@ -1,15 +1,21 @@
 //! A broker is stopped with SIGSTOP for ten seconds: nothing closes, it only falls silent; then it
 //! wakes up in the belief that nothing happened. (R05, R10)
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_testkit::{Cluster, Options};
 use millrace_tests::{Run, Workload};
 
+const MINUTE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(10);
+
 fn stopped(name: &str, cluster: Cluster, workload: &Workload, victim: i32) {
     let mut run = Run::on(name, cluster, workload);
     run.strike(victim, Cluster::pause);
-    std::thread::sleep(Duration::from_secs(10));
+    let paused_at = Instant::now();
+    // A few acknowledgements may be under way, so only the second wait shows that the others go on alone.
+    (0..2).for_each(|_| run.wait_progress(MINUTE));
+    std::thread::sleep(PAUSE.saturating_sub(paused_at.elapsed()));
     run.cluster.resume(victim);
     run.finish().expect_sound().expect_gap_below(Duration::from_secs(4));
 }

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use millrace_testkit::{Cluster, Options};
+use millrace_testkit::{Cluster, Options, timing};
 use millrace_tests::groups::{GroupRun, Protocol};
 use millrace_tests::report;
 
@@ -22,7 +22,7 @@ fn coordinators_die(protocol: Protocol, name: &str) {
             silent.as_millis()
         ));
         if cluster.system().is_millrace() {
-            assert!(silent < Duration::from_secs(3), "no commit for {silent:?}");
+            timing::expect_below("the next commit", silent, Duration::from_secs(3));
         }
         run.wait_progress(20);
         cluster.restart(coordinator);

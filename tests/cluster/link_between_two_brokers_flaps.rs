@@ -10,7 +10,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
 fn link_between_two_brokers_flaps() {
-    let mut run = Run::start("flapping link", &Options::three().proxied(), &Workload::default());
+    // With the shortest timeouts, a busy machine could cause an election too.
+    let options = Options::three().proxied().default_times();
+    let mut run = Run::start("flapping link", &options, &Workload::default());
     let before = run.cluster.admin().quorum().expect("a quorum");
     let others = run.cluster.all_but(before.leader);
     run.strike_all(|cluster| {

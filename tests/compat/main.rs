@@ -130,8 +130,14 @@ fn main() -> ExitCode {
         .skip(1)
         .filter(|word| !word.starts_with('-') && word.parse::<u8>().is_err())
         .collect();
-    let is_wanted =
-        |name: String| filters.is_empty() || filters.iter().any(|part| name.contains(part));
+    // `tests/support/runner` names the variants that only the soak runs.
+    let skipped =
+        std::env::args().filter_map(|word| word.strip_prefix("--skip=").map(String::from));
+    let skipped = Vec::from_iter(skipped);
+    let is_wanted = |name: String| {
+        let is_selected = filters.is_empty() || filters.iter().any(|part| name.contains(part));
+        is_selected && !skipped.contains(&name)
+    };
     let left_out = if golden::is_written() { "own" } else { "golden" };
     let lists = LISTS.iter().filter(|(tools, ..)| *tools != left_out);
     let lists = Vec::from_iter(lists.filter_map(|(tools, cases, start)| {

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::MetadataRequest;
-use millrace_testkit::{Cluster, Options, Wire, resources};
+use millrace_testkit::{Cluster, Options, Wire, resources, timing};
 
 const CONNECTIONS: usize = 10_000;
 
@@ -30,11 +30,7 @@ fn ten_thousand_silent_connections_cost_little_and_do_not_disturb_clients() {
     for _ in 0..20 {
         let asked_at = Instant::now();
         witness.call(&asked, 12).expect("others are undisturbed");
-        assert!(
-            asked_at.elapsed() < Duration::from_secs(2),
-            "a request took {:?}",
-            asked_at.elapsed()
-        );
+        timing::expect_below("a request", asked_at.elapsed(), Duration::from_secs(2));
     }
     let mut fresh = Wire::connect(node.client_port(), limit).expect("one more may come");
     fresh.call(&asked, 12).expect("and is answered");

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, GroupId, JoinGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use millrace_testkit::{Cluster, Options, Wire, resources, wait};
+use millrace_testkit::{Cluster, Options, Wire, resources, timing, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const JOINS: usize = 30_000;
@@ -71,8 +71,7 @@ impl Witness {
     fn expect_undisturbed(&mut self) {
         let asked_at = Instant::now();
         assert_eq!(self.beat(), 0);
-        let took = asked_at.elapsed();
-        assert!(took < Duration::from_secs(2), "a heartbeat took {took:?}");
+        timing::expect_below("a heartbeat", asked_at.elapsed(), Duration::from_secs(2));
     }
 }
 

@@ -7,7 +7,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use millrace_testkit::process::output_within;
-use millrace_testkit::{Cluster, Options, resources, wait};
+use millrace_testkit::{Cluster, Options, resources, timing, wait};
 use millrace_tests::SmallDisk;
 
 /// For what takes a moment.
@@ -46,7 +46,7 @@ fn a_broker_is_ready_within_a_second_and_small_when_idle() {
         "one broker: ready after {ready:?}, {resident} MiB when idle, {own} MiB of them its own"
     ));
     if cluster.system().is_millrace() {
-        assert!(ready < Duration::from_secs(1), "ready after {ready:?}");
+        timing::expect_below("the start", ready, Duration::from_secs(1));
         // The rest is code. A build for tests has twice as much as a release, and how much of it is
         // mapped depends on the page cache.
         assert!(own < 8, "{own} MiB of its own when idle");
@@ -61,7 +61,9 @@ fn brokers_of_three_are_ready_within_a_second() {
     millrace_tests::report::line(format!("three brokers: ready after {ready:?}"));
     if cluster.system().is_millrace() {
         // The three share two cores with the test; alone each would have a machine.
-        assert!(ready.iter().all(|ready| *ready < Duration::from_secs(3)), "{ready:?}");
+        for took in ready {
+            timing::expect_below("a start", took, Duration::from_secs(3));
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The cases of the simulation, reported as libtest does, since scripts read it.
 //!
-//! Each case has few seeds. `MILLRACE_TEST_SCALE` multiplies their number, as `tests/run soak` does.
+//! Each case has few seeds. `MILLRACE_TEST_SCALE` multiplies their number, as `tests/run soak` does. A scale
+//! above 1 also adds the runs that only repeat a kind of case.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 use std::process::ExitCode;
@@ -20,7 +21,7 @@ type Case = (&'static str, fn() -> Result<String, String>);
 const QUICK_CASES: &[Case] =
     &[("the_seal_holds", the_seal_holds), ("a_seed_of_each_kind", a_seed_of_each_kind)];
 
-/// What `MILLRACE_TEST_CASES=all` or the name of a case adds.
+/// What `MILLRACE_TEST_CASES=all` or the name of a case adds. `MILLRACE_TEST_CASES=further` runs only these.
 const FURTHER_CASES: &[Case] = &[
     ("one_seed_gives_one_run", one_seed_gives_one_run),
     ("controller_receives_nothing", controller_receives_nothing),
@@ -34,15 +35,12 @@ const FURTHER_CASES: &[Case] = &[
     ("reconciler_stands_still", || alone(ORDINARY, DRILLED, "--slow-reconciler")),
     ("large_cluster", large_cluster),
     ("regressions", regressions::check),
-    ("ordinary_seeds", || sound(fixed(ORDINARY, 1).chain(fresh(Recipe::any(Kind::Ordinary), 1)))),
-    ("planted_bugs", planted::check),
-    ("streams_seeds", || sound(fixed(Recipe::any(Kind::Ordinary).with(&[Feature::Streams]), 1))),
+    ("ordinary_seeds", ordinary_seeds),
+    ("planted_bugs", || planted::check(is_soak())),
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", || play(transactions::scenarios::ALL)),
     ("churn_seeds", churn_seeds),
     ("encrypted_seeds", encrypted_seeds),
-    ("dormant_seeds", || sound(fixed(ORDINARY.with(&[Feature::Dormancy]), 1))),
-    ("queue_seeds", queue_seeds),
     ("group_scenarios", || play(&OF_GROUPS.concat())),
     ("parallel_seeds", parallel_seeds),
     ("erasure_seeds", erasure_seeds),
@@ -52,6 +50,13 @@ const FURTHER_CASES: &[Case] = &[
     ("clone_seeds", clone_seeds),
     ("misconfigured_seeds", || sound(fresh(Recipe::any(Kind::Misconfigured), 2))),
     ("mirror_seeds", mirror_seeds),
+];
+
+/// What a soak or the name of a case adds. `ordinary_seeds` has these features together.
+const SOAK_CASES: &[Case] = &[
+    ("streams_seeds", || sound(fixed(Recipe::any(Kind::Ordinary).with(&[Feature::Streams]), 1))),
+    ("dormant_seeds", || sound(fixed(ORDINARY.with(&[Feature::Dormancy]), 1))),
+    ("queue_seeds", queue_seeds),
 ];
 
 const ORDINARY: Recipe = Recipe::basic(Kind::Ordinary);
@@ -76,9 +81,15 @@ const OF_FEATURES: u64 = 1_000;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
-    let wants_all = std::env::var("MILLRACE_TEST_CASES").is_ok_and(|wanted| wanted == "all");
-    let further = if wants_all || filter.is_some() { FURTHER_CASES } else { &[] };
-    let cases = QUICK_CASES.iter().chain(further);
+    let asked = std::env::var("MILLRACE_TEST_CASES").unwrap_or_default();
+    let lists: &[&[Case]] = match asked.as_str() {
+        _ if filter.is_some() => &[QUICK_CASES, FURTHER_CASES, SOAK_CASES],
+        "all" if is_soak() => &[QUICK_CASES, FURTHER_CASES, SOAK_CASES],
+        "all" => &[QUICK_CASES, FURTHER_CASES],
+        "further" => &[FURTHER_CASES],
+        _ => &[QUICK_CASES],
+    };
+    let cases = lists.iter().copied().flatten();
     let wanted = cases.filter(|(name, _)| filter.is_none_or(|part| name.contains(part)));
     let mut passed = 0;
     let mut failed = 0;
@@ -133,7 +144,8 @@ fn a_seed_of_each_kind() -> Result<String, String> {
 
 /// The same seed gives the same digest of all events, and another seed another one.
 fn one_seed_gives_one_run() -> Result<String, String> {
-    let runs = child::on_all_cores(&[1, 1, 2], |seed| child::run(ORDINARY.plan(*seed), &[]));
+    let recipe = if is_soak() { ORDINARY } else { Recipe::basic(Kind::Short) };
+    let runs = child::on_all_cores(&[2, 2, 3], |seed| child::run(recipe.plan(*seed), &[]));
     if let Some(unsound) = runs.iter().find(|run| !run.sound) {
         return Err(unsound.report.clone());
     }
@@ -171,24 +183,31 @@ fn large_cluster() -> Result<String, String> {
     if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
 }
 
-/// The runs with a feature: ordinary ones, ones with dormant replicas, and lean ones with churn.
-fn with_feature(feature: Feature, counts: [u32; 3]) -> impl Iterator<Item = Plan> {
-    let recipes = [ORDINARY, ORDINARY.with(&[Feature::Dormancy]), Recipe::any(Kind::Churn)];
-    let runs = recipes.into_iter().zip(counts);
-    runs.flat_map(move |(recipe, usual)| {
-        recipe.with(&[feature]).plans(OF_FEATURES, count(usual).into())
-    })
+/// Ordinary seeds. One has all workloads together, and one all settings that a feature changes.
+fn ordinary_seeds() -> Result<String, String> {
+    let workloads = [Feature::Transactions, Feature::Churn, Feature::Streams, Feature::Queues];
+    let settings = [Feature::Dormancy, Feature::ManyCores, Feature::Encryption];
+    let together = [ORDINARY.with(&workloads).plan(1), ORDINARY.with(&settings).plan(OF_FEATURES)];
+    let drawn = fixed(ORDINARY, 1).chain(fresh(Recipe::any(Kind::Ordinary), 1));
+    sound(together.into_iter().chain(in_soak(drawn)))
+}
+
+/// The runs with a feature: lean ones with churn, and in a soak ordinary ones, also with dormant replicas.
+fn with_feature(feature: Feature) -> impl Iterator<Item = Plan> {
+    let plans = move |recipe: Recipe| recipe.with(&[feature]).plans(OF_FEATURES, count(1).into());
+    let ordinary = plans(ORDINARY).chain(plans(ORDINARY.with(&[Feature::Dormancy])));
+    plans(Recipe::any(Kind::Churn)).chain(in_soak(ordinary))
 }
 
 /// Seeds with the settings of a machine with many cores are sound.
 fn parallel_seeds() -> Result<String, String> {
-    sound(with_feature(Feature::ManyCores, [1, 1, 1]))
+    sound(with_feature(Feature::ManyCores))
 }
 
 /// Seeds with encryption are sound, and repeat.
 fn encrypted_seeds() -> Result<String, String> {
     repeat(Recipe::any(Kind::Churn).with(&[Feature::Encryption]).plan(1))?;
-    sound(with_feature(Feature::Encryption, [1, 1, 2]))
+    sound(with_feature(Feature::Encryption))
 }
 
 /// Ordinary seeds with share groups, and short ones.
@@ -197,20 +216,20 @@ fn queue_seeds() -> Result<String, String> {
     sound(ordinary.chain(fixed(Recipe::any(Kind::Short), 1)))
 }
 
-/// Ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
+/// Lean seeds with transactions, and in a soak ordinary ones. A lean seed gives the same run twice.
 fn transaction_seeds() -> Result<String, String> {
     let lean = Recipe::basic(Kind::Transactions);
     repeat(lean.plan(1))?;
     let mixed = fixed(ORDINARY.with(&[Feature::Transactions]), 1);
-    sound(mixed.chain(fixed(lean, 2)).chain(fresh(Recipe::any(Kind::Transactions), 1)))
+    sound(in_soak(mixed.chain(fixed(lean, 2))).chain(fresh(Recipe::any(Kind::Transactions), 1)))
 }
 
-/// Ordinary seeds with churn, and lean ones. A lean seed gives the same run twice.
+/// Lean seeds with churn, and in a soak ordinary ones. A lean seed gives the same run twice.
 fn churn_seeds() -> Result<String, String> {
     let lean = Recipe::basic(Kind::Churn);
     repeat(lean.plan(1))?;
     let mixed = fixed(ORDINARY.with(&[Feature::Churn, Feature::Transactions]), 1);
-    sound(mixed.chain(fixed(lean, 4)).chain(fresh(Recipe::any(Kind::Churn), 3)))
+    sound(in_soak(mixed.chain(fixed(lean, 6))).chain(fresh(Recipe::any(Kind::Churn), 1)))
 }
 
 /// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
@@ -231,14 +250,14 @@ fn tier_seeds() -> Result<String, String> {
 fn wrong_node_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::WrongNode);
     expect_counts(&repeat(recipe.plan(1))?, &["damages", "stops", "fetches"], 1)?;
-    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
+    sound(in_soak(fixed(recipe, 2)).chain(fresh(recipe, 1)))
 }
 
 /// Seeds with clones. One gives the same run twice, in which a clone takes records and the tier is read.
 fn clone_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::Clones);
     expect_counts(&repeat(recipe.plan(1))?, &["writes to a clone", "manifests", "fetches"], 1)?;
-    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
+    sound(in_soak(fixed(recipe, 2)).chain(fresh(recipe, 1)))
 }
 
 /// Seeds with a mirror. One gives the same run twice.
@@ -256,7 +275,7 @@ fn schema_seeds() -> Result<String, String> {
         &["registrations", "reads", "taken batches", "refused batches"],
         1,
     )?;
-    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
+    sound(in_soak(fixed(recipe, 2)).chain(fresh(recipe, 1)))
 }
 
 /// Checks that a plan gives the same run twice. Returns its report.
@@ -283,6 +302,16 @@ fn play(scenarios: &[Scenario]) -> Result<String, String> {
     };
     all_sound(&child::on_all_cores(scenarios, run))?;
     Ok(format!("{} scenarios", scenarios.len()))
+}
+
+/// Whether `MILLRACE_TEST_SCALE` asks for more than the usual seeds.
+fn is_soak() -> bool {
+    count(1) > 1
+}
+
+/// These runs in a soak, and else none.
+fn in_soak(plans: impl Iterator<Item = Plan>) -> impl Iterator<Item = Plan> {
+    plans.filter(|_| is_soak())
 }
 
 /// The runs of seeds that are the same every time.

@@ -1,7 +1,7 @@
 //! Planted bugs: that the simulation finds what it is there to find.
 //!
-//! A bug counts as found only if the invariant that `finders` names speaks, in a seed that is sound without
-//! the bug. A run that crashes or hangs has found nothing.
+//! A bug counts as found only if the invariant that `finders` names speaks. A run that crashes or hangs
+//! has found nothing. A thorough search also checks that the seed is sound without the bug.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 mod finders;
@@ -41,31 +41,41 @@ pub fn plant(bug: Planted) -> Result<(), String> {
     Ok(())
 }
 
-/// Looks for all bugs but those of the soak.
+/// Looks for one bug of each finding, which shows that each invariant can fail. A thorough search looks for
+/// all bugs but the rare ones.
 ///
 /// # Errors
 /// The bugs that were not found.
-pub fn check() -> Result<String, String> {
-    let wanted = Planted::ALL.iter().filter(|bug| !matches!(finders::of(**bug), Finder::Soak(..)));
-    find_all(&Vec::from_iter(wanted.copied()))
+pub fn check(is_thorough: bool) -> Result<String, String> {
+    let seeds = KnownSeeds::read();
+    let mut bugs = Planted::ALL.to_vec();
+    // A bug that shows in an early seed is common, so it is also found quickly after it has moved.
+    bugs.sort_by_key(|bug| seeds.of_checkout(*bug));
+    let mut findings = BTreeSet::new();
+    bugs.retain(|bug| match finders::of(*bug) {
+        Finder::Case(_, finding) => findings.insert(finding) || is_thorough,
+        Finder::Soak(..) => false,
+        Finder::UnitTest(_) => true,
+    });
+    find_all(&bugs, is_thorough)
 }
 
 /// Looks for all bugs, or for those whose names contain `filter`, and prints how each showed.
 pub fn run(filter: Option<&str>) -> ExitCode {
     let is_wanted = |bug: &Planted| filter.is_none_or(|part| format!("{bug:?}").contains(part));
-    let found = find_all(&Vec::from_iter(Planted::ALL.iter().copied().filter(is_wanted)));
+    let found = find_all(&Vec::from_iter(Planted::ALL.iter().copied().filter(is_wanted)), true);
     let (Ok(report) | Err(report)) = &found;
     println!("{report}");
     if found.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn find_all(bugs: &[Planted]) -> Result<String, String> {
+fn find_all(bugs: &[Planted], is_thorough: bool) -> Result<String, String> {
     if bugs.is_empty() {
         return Err("no planted bug has such a name".to_owned());
     }
     let mut found = String::new();
     let mut missed = String::new();
-    let search = Search { seeds: KnownSeeds::read(), sound_runs: Mutex::default() };
+    let search = Search { seeds: KnownSeeds::read(), is_thorough, sound_runs: Mutex::default() };
     for (bug, outcome) in bugs.iter().zip(child::on_all_cores(bugs, |bug| search.find(*bug))) {
         match outcome {
             Ok(how) => found.push_str(&format!("\n    {bug:?} {how}")),
@@ -78,6 +88,8 @@ fn find_all(bugs: &[Planted]) -> Result<String, String> {
 
 struct Search {
     seeds: KnownSeeds,
+    /// Whether each seed that finds a bug also runs without it.
+    is_thorough: bool,
     /// The arguments of the runs that were sound without a bug. Many bugs show in the same run.
     sound_runs: Mutex<BTreeSet<String>>,
 }
@@ -129,7 +141,9 @@ impl Search {
                 others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
                 continue;
             }
-            self.check_sound(plan, &flags)?;
+            if self.is_thorough {
+                self.check_sound(plan, &flags)?;
+            }
             self.seeds.note(bug, seed);
             return Ok(format!("in seed {seed}: {finding:.80}"));
         }

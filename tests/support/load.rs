@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use millrace_model::Timestamp;
 use millrace_testkit::history::{Mark, Placed};
-use millrace_testkit::wait;
+use millrace_testkit::{cases, wait};
 use rdkafka::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
@@ -26,6 +26,12 @@ pub const STOPPING: Duration = Duration::from_secs(120);
 
 /// How long the last records may take to have their answers.
 const FLUSHING: Duration = Duration::from_secs(90);
+
+/// At the default pace, a batch then has about four records. A cluster's CPU grows with the number of requests.
+const LINGER_MS: &str = "40";
+
+/// Nearly each record then has a request of its own, so more requests are in flight at a fault.
+pub const SHORT_LINGER_MS: &str = "5";
 
 /// What the producers do.
 #[derive(Clone, Debug)]
@@ -177,7 +183,7 @@ fn producer(bootstrap: &str, pace: &Pace, answers: Shared) -> ThreadedProducer<L
     config
         .set("enable.idempotence", "true")
         .set("acks", "all")
-        .set("linger.ms", "5")
+        .set("linger.ms", if cases::with_variants() { SHORT_LINGER_MS } else { LINGER_MS })
         .set("retry.backoff.max.ms", "100")
         .set("message.timeout.ms", "120000")
         .set("queue.buffering.max.messages", "200000");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use millrace_testkit::Cluster;
 use millrace_testkit::history::Violation;
+use millrace_testkit::{Cluster, timing};
 
 use crate::load::ProduceResponses;
 
@@ -59,17 +59,15 @@ impl Outcome {
         self
     }
 
-    /// Wants the longest silence to be below `limit`. Stock Kafka, whose sessions are longer by
-    /// default, is not held to it.
+    /// Wants the longest silence to be below `limit`, in a run that checks [limits on real time](timing).
+    /// Stock Kafka, whose sessions are longer by default, is not held to it.
     ///
     /// # Panics
     /// When it was longer.
     pub fn expect_gap_below(self, limit: Duration) -> Outcome {
-        assert!(
-            self.gap < limit || !self.cluster.system().is_millrace(),
-            "no acknowledgement for {:?}; at most {limit:?} is promised",
-            self.gap
-        );
+        if self.cluster.system().is_millrace() {
+            timing::expect_below("the longest wait for an acknowledgement", self.gap, limit);
+        }
         self
     }
 }

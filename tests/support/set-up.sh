@@ -13,8 +13,8 @@ openssl openssl
 python3 python3
 TOOLS
   if wanted lint; then echo shellcheck shellcheck; fi
-  if wanted cluster; then echo curl curl; fi
-  if any_wanted cluster compat gateways; then echo mosquitto_pub mosquitto-clients; fi
+  if any_wanted cluster quiet; then echo curl curl; fi
+  if any_wanted cluster compat gateways quiet; then echo mosquitto_pub mosquitto-clients; fi
   if wanted deploy; then printf '%s\n' 'dpkg-shlibdeps dpkg-dev' 'busybox busybox' 'nc.openbsd netcat-openbsd'; fi
   if wanted console; then printf '%s\n' "${CHROMIUM:-chromium} chromium" 'npm npm'; fi
   if wanted gateways; then printf '%s\n' "${CHROMIUM:-chromium} chromium" 'curl curl' 'mosquitto_pub mosquitto-clients' 'venv python3-venv'; fi
@@ -25,11 +25,11 @@ TOOLS
   if wanted power-cuts; then printf '%s\n' 'mkfs.ext4 e2fsprogs' 'mkfs.xfs xfsprogs' 'mkfs.btrfs btrfs-progs' 'venv python3-venv'; fi
   if wanted stores; then echo npm npm; fi
   if wanted_old_kafka; then printf '%s\n' 'java default-jdk-headless' 'mvn maven'; fi
-  if wanted matrix; then printf '%s\n' 'java default-jdk-headless' 'javac default-jdk-headless' 'mvn maven' 'npm npm'; fi
-  if any_wanted lint console deploy compat golden clients matrix stores; then
+  if any_wanted matrix quiet; then printf '%s\n' 'java default-jdk-headless' 'javac default-jdk-headless' 'mvn maven' 'npm npm'; fi
+  if any_wanted lint console deploy compat golden clients matrix stores quiet; then
     echo venv python3-venv
   fi
-  if wanted deploy || wanted compat || wanted golden || wanted clients; then
+  if any_wanted deploy compat golden clients quiet; then
     cat <<'TOOLS'
 java default-jdk-headless
 javac default-jdk-headless
@@ -98,10 +98,10 @@ can_mount() {
 can_make_containers() { ((EUID == 0)) && unshare --net --mount --uts --pid --fork true 2>/dev/null; }
 name_what_needs_root() {
   local needs="needs root (in a container: --privileged)" rest="will fail, and the rest runs"
-  if wanted cluster && ! can_mount; then
+  if any_wanted cluster quiet && ! can_mount; then
     echo "tests/run: the part cluster $needs: its tests of full disks and of doctor mount a tmpfs and $rest"
   fi
-  if wanted matrix && ! can_mount; then
+  if any_wanted matrix quiet && ! can_mount; then
     echo "tests/run: the part matrix $needs: its scenarios with one broker or a full disk mount a tmpfs and $rest"
   fi
   if wanted deploy && ! can_make_containers; then
@@ -127,7 +127,8 @@ has_go() { [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]]; }
 set_up_go() {
   local offered
   PATH=$cache/go/bin:$PATH
-  export CGO_ENABLED=0
+  # The test programs have little to do, so compiling them costs more than running them.
+  export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} '-gcflags=all=-N -l -dwarf=false' -ldflags=-w"
   has_go && return
   if has micromamba; then
     say "installing Go into $cache/go"
@@ -206,7 +207,9 @@ set_up_old_kafka() {
 }
 # Gets all that the wanted parts need before the first of them runs, so that what is missing is said at once.
 set_up() {
-  local with_clients=(deploy compat golden clients)
+  local with_clients=(deploy compat golden clients quiet)
+  # Maven only downloads, which needs no optimizing compiler.
+  export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS-}"
   name_what_needs_root >&2
   has cargo || fail "cargo is missing: install a Rust toolchain (rustup.rs)"
   set_up_packages
@@ -226,8 +229,8 @@ set_up() {
   set_up_python schemas-venv tests/schemas/requirements.txt schemas serializers
   set_up_python console-venv tests/console/requirements.txt console
   set_up_python venv tests/compat/requirements.txt "${with_clients[@]}" stores power-cuts
-  set_up_python matrix-venv tests/compat/matrix/drivers/requirements.txt matrix
-  set_up_python matrix-old-venv tests/compat/matrix/drivers/requirements-old.txt matrix
+  set_up_python matrix-venv tests/compat/matrix/drivers/requirements.txt matrix quiet
+  set_up_python matrix-old-venv tests/compat/matrix/drivers/requirements-old.txt matrix quiet
   if any_wanted "${with_clients[@]}"; then export MILLRACE_TEST_PYTHON=$cache/venv/bin/python; fi
   if any_wanted "${with_clients[@]}" matrix; then
     step kafka-jars tests/compat/kit/fetch || give_up "Kafka's jars are missing" "${with_clients[@]}" matrix

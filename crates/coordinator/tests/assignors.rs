@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use millrace_coordinator::assignor::{Assignor, MemberSpec, Partitions, TopicDescriber};
 use millrace_model::{TopicId, Uuid};
-use millrace_testkit::cases;
+use millrace_testkit::{cases, timing};
 use proptest::prelude::*;
 use serde_json::Value;
 
@@ -321,7 +321,7 @@ fn large_groups_are_assigned_quickly() {
             let start = Instant::now();
             let result = assign(Assignor::Uniform, &members, &topics);
             // Includes the check itself, unoptimised; what counts is that nothing is quadratic.
-            assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
+            timing::expect_below("an assignment", start.elapsed(), Duration::from_secs(20));
             println!("{distinct} subscriptions: {:?}", start.elapsed());
             for (member, owned) in members.iter_mut().zip(result) {
                 member.owned = owned;

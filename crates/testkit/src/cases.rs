@@ -33,6 +33,11 @@ pub fn seed() -> u64 {
     u64::from(number("MILLRACE_TEST_SEED").unwrap_or(0)) << 32
 }
 
+/// Whether this run includes the variants of tests, as `tests/run quiet` does with `MILLRACE_TEST_VARIANTS=all`.
+pub fn with_variants() -> bool {
+    std::env::var("MILLRACE_TEST_VARIANTS").is_ok_and(|value| value == "all")
+}
+
 fn number(name: &str) -> Option<u32> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();

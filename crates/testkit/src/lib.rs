@@ -19,6 +19,7 @@ pub mod properties;
 pub mod replicas;
 pub mod resources;
 pub mod system;
+pub mod timing;
 pub mod wait;
 pub mod wire;
 

@@ -8,9 +8,9 @@ use crate::workload::scenarios;
 /// What finds a bug. The text is a part of the finding, and names the invariant.
 #[derive(Clone, Copy)]
 pub enum Finder {
-    /// The case `planted_bugs`.
+    /// The case `planted_bugs`. Of the bugs with the same text, it takes only one outside a soak.
     Case(Place, &'static str),
-    /// `tests/run sim --planted`, since the bug needs many seeds.
+    /// `tests/run sim --planted`, since the bug needs many seeds, or long ones.
     Soak(Place, &'static str),
     /// A test in this file of a crate.
     UnitTest(&'static str),
@@ -94,15 +94,16 @@ pub fn of(bug: Planted) -> Finder {
     use Planted::*;
     match bug {
         // Replication, producers and the quorum.
+        // An ordinary run costs as much as ten lean ones, so the case has only the invariants about lost records.
         AckFromMemory | JoinsBehind | TruncateToHighWatermark => Case(Ordinary, ISR),
         AckFromLeaderAlone | NoSequenceCheck | ProducersForgotten => Case(Ordinary, HISTORY),
         AckBeforeSync => Case(Ordinary, "was durable up to"),
-        VoteNotKept | MetadataNotSynced => Case(Ordinary, DAMAGE),
-        StateKeepsLeaderEpoch => Case(Ordinary, "one leader an epoch"),
-        UncleanElection => Case(Ordinary, "reading: OFFSET_OUT_OF_RANGE"),
-        WatermarkFalls => Case(Ordinary, "high watermarks rise"),
-        CommitRemovesOffset => Case(Ordinary, "groups keep their place"),
-        SnapshotForgetsEpoch => Case(Snapshots, "images agree"),
+        VoteNotKept | MetadataNotSynced => Soak(Ordinary, DAMAGE),
+        StateKeepsLeaderEpoch => Soak(Ordinary, "one leader an epoch"),
+        UncleanElection => Soak(Ordinary, "reading: OFFSET_OUT_OF_RANGE"),
+        WatermarkFalls => Soak(Ordinary, "high watermarks rise"),
+        CommitRemovesOffset => Soak(Ordinary, "groups keep their place"),
+        SnapshotForgetsEpoch => Soak(Snapshots, "images agree"),
         // `cargo test` finds it in `metadata/tests/metadata/verification.rs`.
         RestartTrusted => Soak(WrongNode, "no acknowledged record is lost"),
         NoDivergenceCheck => Soak(Ordinary, "replicas are identical"),
@@ -110,9 +111,9 @@ pub fn of(bug: Planted) -> Finder {
         NoEpochCheck => Soak(Transactions, "whole or not at all"),
         SnapshotOfTheNewest => Soak(Ordinary, "producing: OUT_OF_ORDER_SEQUENCE_NUMBER"),
         ForgottenRefusal => Soak(Ordinary, "pipelining: OUT_OF_ORDER_SEQUENCE_NUMBER"),
-        FencedJoins => Case(Ordinary, NOT_WHOLE),
+        FencedJoins => Soak(Ordinary, NOT_WHOLE),
         RowsNotCompared => Case(Dormant, ISR),
-        WakeNotSent => Case(Dormant, NOT_WHOLE),
+        WakeNotSent => Soak(Dormant, NOT_WHOLE),
         WorkOnControlThread => Case(Drill("--slow-metadata"), "waited 120s for brokers"),
         FreshBeforeReconciled => Case(Drill("--slow-reconciler"), "the replaced leader"),
 
@@ -136,7 +137,7 @@ pub fn of(bug: Planted) -> Finder {
         TimeFromIndex | TrimsBeforeCommit => Case(Tiers, "no hole"),
         CommitInAnyEpoch | SweepsNewer => Case(Tiers, "the pointer is whole"),
         WrongBucket => Case(Tiers, DAMAGE),
-        TierDoesNotWin => Case(Tiers, "a later leader replaced"),
+        TierDoesNotWin => Soak(Tiers, "a later leader replaced"),
         RestartWithoutSnapshot => Case(Tiers, "a replica has forgotten a producer"),
         GarbageKept => Case(Tiers, "nothing leaks"),
         OwnClockTrusted => Case(Misconfigured, "one node lets no record expire"),

@@ -37,6 +37,11 @@ impl KnownSeeds {
         KnownSeeds { of_checkout, newest: Mutex::new(newest) }
     }
 
+    /// The seed in which `bug` shows according to the checkout.
+    pub fn of_checkout(&self, bug: Planted) -> u64 {
+        self.of_checkout.get(&format!("{bug:?}")).copied().unwrap_or(1)
+    }
+
     /// Moves the plans in which `bug` has shown to the front.
     pub fn put_first(&self, bug: Planted, plans: &mut [Plan]) {
         let name = format!("{bug:?}");

@@ -11,6 +11,8 @@ use crate::trace::event;
 const AFTER_KILL: Duration = Duration::from_millis(400);
 /// The same for the controller, which needs an election first.
 const AFTER_KILL_OF_CONTROLLER: Duration = Duration::from_secs(1);
+/// From SIGTERM to the node's replacement. It hands its partitions over, so no session has to end.
+const AFTER_STOP: Duration = Duration::from_millis(400);
 /// From a pause to the node's replacement. Its session takes one second of that.
 const AFTER_PAUSE: Duration = Duration::from_secs(2);
 /// From the start of new or killed nodes until they serve.
@@ -35,6 +37,11 @@ impl Run {
             self.cluster.broker(victim.get()).machine.paused = true;
             self.until_replaced(victim, AFTER_PAUSE)?;
             self.cluster.broker(victim.get()).machine.paused = false;
+
+            let victim = self.victim(of_controller)?;
+            event!("broker {victim} is told to stop");
+            self.cluster.broker(victim.get()).terminate();
+            self.until_replaced(victim, AFTER_STOP)?;
         }
         let controller = self.victim(true)?;
         self.restart_at_once(&[controller.get()])?;
