@@ -122,8 +122,7 @@ fn a_search_of_all_short_runs_finds_what_is_left_out() {
         let verifies = lapse != Some(Lapse::SameEpochAfterRestart);
         let setup = Setup { planted, lapse, verifies, ..Setup::new(2, min_isr) };
         let found = Planted::during(setup.planted, || exhaustive::explore(&setup, depth));
-        if !found.as_ref().is_err_and(|found| is_named(found, wanted)) {
-                assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
+        assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
     }
 }
 
