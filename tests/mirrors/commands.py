@@ -21,6 +21,8 @@ def bad_input_creates_nothing(old: Site, new: Site) -> None:
         f'source.sasl.jaas.config={JAAS} username="mirror" password="wrong";': "at the source: cannot log in",
         "source.securty.protocol=SSL": "source.securty.protocol is misspelt", "topic.retension.ms=1": "retension.ms",
         "exlude=a": "did you mean exclude?", "topics=none": "matches no topic", "replication.factor=3": "INVALID_REPLICATION_FACTOR",
+        "exclude=bad;worse": "separate names with commas", "exclude=bad # comment": "separate names with commas",
+        "exclude=ba*": "write .* for any text", "exclude=bda": "write (bda) if the topic does not exist yet",
     }.items():
         mirror_of(old, new, "bad", line).refuses(words, "run")
     mirror = mirror_of(old, new, "bad", user="new")

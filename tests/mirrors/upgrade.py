@@ -48,6 +48,20 @@ def a_running_mirror_is_upgraded_one_process_at_a_time(old: Site, new: Site) -> 
     assert older(mirror).topic("kept")["state"] == "promoted"
 
 
+def an_erasure_under_the_older_version_is_found(old: Site, new: Site) -> None:
+    old.create("erased", 1)
+    old.write("erased", "a secret")
+    mirror = older(mirror_of(old, new, "erased"))
+    mirror.start()
+    mirror.do("wait")
+    old.do("erase --topic erased --key secret --yes")
+    mirror.stop()
+    mirror.binary = BINARY
+    mirror.refuses("keys were erased at the source", "promote", "--topic", "erased", *QUIET)
+    [risk] = mirror.do("failover", "--topic", "erased")["risks"]
+    assert "no mirror process has recorded" in risk["problem"], risk
+
+
 def a_swap_is_finished_or_called_off(old: Site, new: Site) -> None:
     topic = ("--topic", "turn")
     old.create("turn", 1)
@@ -72,4 +86,4 @@ def a_swap_is_finished_or_called_off(old: Site, new: Site) -> None:
     assert old.keys("turn") == new.keys("turn") == list("abcd")
 
 
-run_cases([a_running_mirror_is_upgraded_one_process_at_a_time, a_swap_is_finished_or_called_off])
+run_cases([a_running_mirror_is_upgraded_one_process_at_a_time, an_erasure_under_the_older_version_is_found, a_swap_is_finished_or_called_off])

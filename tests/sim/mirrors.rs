@@ -125,7 +125,11 @@ fn client_of(host: &Host, brokers: &RangeInclusive<i32>) -> ClusterClient {
 
 /// A mirror as a new process on this machine has it.
 fn mirror_on(host: &Host, source: &Site, target: &Site) -> Arc<Mirror> {
-    let file = [("interval.ms".to_owned(), ROUND.as_millis().to_string())].into();
+    let mut file = BTreeMap::from([("interval.ms".to_owned(), ROUND.as_millis().to_string())]);
+    let [sources, targets] = [source, target].map(|site| site.brokers.clone().count());
+    if targets < sources {
+        file.insert("replication.factor".to_owned(), targets.to_string());
+    }
     let settings = Settings::read("old", &file).expect("the settings are valid");
     Mirror::new(settings, client_of(host, &source.brokers), client_of(host, &target.brokers))
 }

@@ -157,10 +157,10 @@ def run_in(folder: Path, cases: list[Callable[[Site, Site], None]]) -> None:
     old.wait_serving()
     new.wait_serving()
     old.grant("mirror", "Read DescribeConfigs", "--topic *")
-    old.grant("mirror", "Describe", "--group *")
+    old.grant("mirror", "Describe DescribeConfigs", "--group *")
     new.grant("mirror", "Alter", "--cluster")
     new.grant("mirror", "Create Read Write Delete Alter AlterConfigs", "--topic *")
-    new.grant("mirror", "Read", "--group *")
+    new.grant("mirror", "Read AlterConfigs", "--group *")
     for case in cases:
         case(old, new)
         say(case.__name__)

@@ -3,6 +3,7 @@
 
 mod findings;
 mod groups;
+mod risks;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::findings::{BusyTopic, Finding, GroupRow, Level, READINESS, Readiness};
 pub use self::groups::{GROUP_TIMES, GROUPS, GroupStatus, GroupTimes};
+pub use self::risks::{RISKS, RISKS_ASSESSED, Risk};
 pub use self::topics::{ShownState, TOPICS, TopicNote};
 
 /// The topic of a mirror's notes has this before the mirror's name.

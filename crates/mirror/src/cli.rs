@@ -74,7 +74,7 @@ enum Verb {
         /// How long the source must receive no records before the promotion
         #[arg(long, value_name = "MS", default_value_t = 5_000)]
         quiet_ms: u32,
-        /// Continue even if a topic may lack a tombstone or old records, or a listed topic does not exist
+        /// Continue even if a topic is less safe than its source, keeps erased keys, may lack a tombstone or old records, or a listed topic does not exist
         #[arg(long)]
         force: bool,
         /// Change nothing: list all obstacles, the topics that still receive records, and the groups that still run at the source
@@ -184,8 +184,8 @@ async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
             let mirror = change.file.open_with(false)?;
             mirror.here.look_up(&[]).await?;
             order.check_exclusions(&mirror, false).await?;
-            let cuts = commands::failover(&mirror, &order).await?;
-            print::failed_over(output, &cuts, &commands::noted_groups(&mirror, &order).await);
+            let done = commands::failover(&mirror, &order).await?;
+            print::failed_over(output, &done, &commands::noted_groups(&mirror, &order).await);
         }
         Verb::Demote { change, undo: true, .. } => {
             let (mirror, order) = change.open(0, false).await?;

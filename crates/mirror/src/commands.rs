@@ -14,7 +14,7 @@ mod wait;
 pub(crate) use check::{Outlook, check, check_start};
 pub use demote::demote;
 pub(crate) use describe::{Description, describe, noted_groups};
-pub use failover::failover;
+pub use failover::{FailedOver, failover};
 pub(crate) use give_back::{Return, give_back};
 pub use order::{Cut, Order};
 pub(crate) use promote::dry_run;

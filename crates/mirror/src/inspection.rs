@@ -4,6 +4,7 @@
 
 mod groups;
 mod records;
+mod risks;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +14,14 @@ use millrace_command_support::mirror_notes::{Finding, Level, Readiness};
 
 pub use self::records::Partition;
 use self::records::Watch;
+pub use self::topics::unmatched_exclusions;
 use crate::core::positions::Positions;
 use crate::error::{Error, Obstacles, Result};
 use crate::journal::LEFT_OUT;
-use crate::limits::PENDING_IN_A_LINE;
+use crate::limits::{COMMAND_SEARCH, PENDING_IN_A_LINE};
 use crate::mirror::{Mirror, Offer, Survey, Topic, check_source};
+use crate::risks::erasures::OwnComparisons;
+use crate::risks::schemas::SchemaSearch;
 
 /// Chooses topics by their names here.
 pub type Scope<'a> = &'a (dyn Fn(&str) -> bool + Sync);
@@ -50,6 +54,9 @@ pub struct Inspection<'a> {
     group_offsets: BTreeMap<String, Positions>,
     /// How often each group was seen to commit in that way.
     commits_seen: BTreeMap<String, usize>,
+    comparisons: OwnComparisons,
+    /// `None` if the schema ids are judged by the notes.
+    schemas: Option<SchemaSearch>,
     has_looked: bool,
 }
 
@@ -90,8 +97,15 @@ impl<'a> Inspection<'a> {
             watch: Watch::default(),
             group_offsets: BTreeMap::new(),
             commits_seen: BTreeMap::new(),
+            comparisons: OwnComparisons::within(COMMAND_SEARCH),
+            schemas: Some(SchemaSearch::default()),
             has_looked: false,
         }
+    }
+
+    /// The same inspection for a process, which searches for erased records and checks schema ids in another loop.
+    pub fn without_searches(self) -> Inspection<'a> {
+        Inspection { comparisons: OwnComparisons::default(), schemas: None, ..self }
     }
 
     /// Looks at both clusters.
@@ -129,6 +143,9 @@ impl<'a> Inspection<'a> {
             found.take(inspected);
             let inspected = Box::pin(self.inspect_groups(&mut found)).await;
             found.take(inspected);
+            let inspected = Box::pin(self.inspect_exclusions(&mut found)).await;
+            found.take(inspected);
+            Box::pin(self.inspect_risks(&mut found, &is_wanted)).await;
         }
         Box::pin(self.advise_new_copies(&mut found)).await;
         self.inspect_processes(&mut found).await;

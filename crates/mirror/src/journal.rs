@@ -9,6 +9,7 @@ pub use millrace_command_support::mirror_notes::{TOPICS, TopicNote};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions, restored};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::error::{Error, Result};
@@ -24,6 +25,15 @@ pub const QUOTAS: &str = "quota/";
 pub const RIGHTS_ENDED: &str = "rights-ended";
 /// The key of the note with sentences on chosen topics that are not copied.
 pub const LEFT_OUT: &str = "left-out";
+
+/// The key of a share group's copied settings has this before the group's id.
+pub const QUEUES: &str = "queue/";
+/// The key of a topic's last search for erased records has this before the topic's id.
+pub const ERASURES: &str = "erasure/";
+/// The key of a topic's check of schema ids has this before the topic's id.
+pub const SCHEMA_CHECKS: &str = "schema-check/";
+/// The key of the note with the `replication.factor` of the mirror's file, for a `demote` at the source.
+pub const STATED_FACTOR: &str = "replication-factor";
 
 /// Small segments keep the notes quick to read, whatever the cluster's defaults are.
 const TOPIC_SETTINGS: [(&str, &str); 5] = [
@@ -50,6 +60,16 @@ pub struct Journal {
 impl Changes {
     pub fn put(&mut self, key: String, note: &impl Serialize) {
         self.0.push((key, Some(serde_json::to_vec(note).expect("a note is plain data"))));
+    }
+
+    /// Like [`Changes::put`], unless the notes already have this value. A missing note counts as the default.
+    pub fn put_if_changed<T>(&mut self, notes: &Notes, key: &str, note: &T)
+    where
+        T: Serialize + DeserializeOwned + Default + PartialEq,
+    {
+        if notes.get::<T>(key).unwrap_or_default() != *note {
+            self.put(key.to_owned(), note);
+        }
     }
 
     pub fn remove(&mut self, key: &str) {

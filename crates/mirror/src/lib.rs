@@ -3,9 +3,9 @@
 //!
 //! A [`Mirror`] has its `settings`, a `side` for each cluster, and the `journal` of its notes. A `process`
 //! runs a `copier` for its share of the partitions, and one process is also the `manager` of topics, groups
-//! and permissions. An `inspection` finds what stands in the way of a promotion. [`commands`] has the steps of a
-//! move, and [`cli`] their command line. `core` decides
-//! without I/O.
+//! and permissions. An `inspection` finds what stands in the way of a promotion, including the `risks` of a copy
+//! that is less safe than its source. [`commands`] has the steps of a move, and [`cli`] their command line.
+//! `core` decides without I/O.
 //!
 //! - **No process needs to be alone.** Records and notes are appended only at a stated log end.
 //! - **No record is appended before both logs were compared**, after any error or change of leader.
@@ -15,6 +15,7 @@ pub mod cli;
 pub mod commands;
 mod copier;
 mod core;
+mod erasures;
 mod error;
 mod groups;
 mod inspection;
@@ -25,6 +26,8 @@ mod metrics;
 mod mirror;
 mod opposite;
 mod process;
+mod queues;
+mod risks;
 mod settings;
 mod side;
 mod verify;

@@ -39,6 +39,15 @@ pub const POSITIONS_PER_COMMIT: usize = 200;
 pub const NOTED_POSITIONS: usize = 4;
 /// The topics whose settings one round compares.
 pub const SETTINGS_PER_ROUND: usize = 200;
+/// The manager begins to add replicas only while fewer partitions of the cluster are being moved.
+pub const GROWING_PARTITIONS: usize = 100;
+/// The bytes of one fetch in the search for erased records or for schema ids.
+pub const SEARCHED_BYTES: i32 = 1 << 20;
+/// The keys that this search holds at one time, at about 30 bytes each.
+pub const SUSPECTED_KEYS: usize = 500_000;
+/// How long a command searches for erased records itself before it leaves that to a process, and how long one of
+/// its looks checks schema ids.
+pub const COMMAND_SEARCH: Duration = Duration::from_secs(10);
 /// The topics that are left out and that the notes name.
 pub const NOTED_LEFT_OUT: usize = 100;
 /// The size at which the notes of one write begin another batch.

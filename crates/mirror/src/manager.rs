@@ -1,9 +1,10 @@
-//! What only one process does, once a round: topics and their settings, positions, log starts, ACLs and
-//! quotas. A step that fails holds up no other.
+//! What only one process does, once a round: topics and their settings, replicas, positions, log starts, the
+//! settings of share groups, ACLs, quotas and risks. A step that fails holds up no other.
 
 pub mod access;
 mod agreement;
 mod positions;
+pub mod replicas;
 pub mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,17 +12,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use millrace_command_support::mirror_notes::{Notes, PARTITIONS, PROBLEMS, PartitionNote};
+use millrace_command_support::mirror_notes::{
+    Notes, PARTITIONS, PROBLEMS, PartitionNote, RISKS_ASSESSED,
+};
 use millrace_host::{Mutex, log_limited};
 use millrace_model::map_of;
 use tokio::sync::Notify;
 
 use self::agreement::Agreement;
+use self::topics::Defaults;
 use crate::error::{Error, Result};
-use crate::journal::{Changes, LEFT_OUT, TopicNote};
+use crate::journal::{Changes, LEFT_OUT, STATED_FACTOR, TopicNote};
 use crate::limits::NOTED_LEFT_OUT;
-use crate::mirror::{Mirror, Offer, Survey, Topic, available, check_source, partitions_of};
+use crate::mirror::{Mirror, Offer, Survey, Topic, all, available, check_source, partitions_of};
+use crate::risks::erasures::OwnComparisons;
 use crate::side::Bound;
+use crate::{queues, risks};
 
 /// The manager's part of the metrics.
 #[derive(Default)]
@@ -39,6 +45,8 @@ pub struct Manager {
     changed: Arc<Notify>,
     rounds: AtomicUsize,
     agreement: Mutex<Agreement>,
+    /// This cluster's default replication factor, once it is known.
+    default_factor: Mutex<Option<usize>>,
     pub report: Mutex<Report>,
 }
 
@@ -49,6 +57,7 @@ impl Manager {
             changed,
             rounds: AtomicUsize::new(0),
             agreement: Mutex::default(),
+            default_factor: Mutex::default(),
             report: Mutex::default(),
         }
     }
@@ -65,9 +74,7 @@ impl Manager {
                 log_limited!(warn, number, "the mirror will retry in the next round: {problem}");
             }
             let mut decide = |notes: &Notes, changes: &mut Changes| {
-                if notes.get::<Vec<String>>(PROBLEMS).unwrap_or_default() != problems {
-                    changes.put(PROBLEMS.to_owned(), &problems);
-                }
+                changes.put_if_changed(notes, PROBLEMS, &problems);
             };
             // The log has the problems, and the next round notes them.
             let _ = self.mirror.journal.update(&mut decide).await;
@@ -112,8 +119,55 @@ impl Manager {
             outcomes.push(Box::pin(access::follow_acls(mirror)).await);
             outcomes.push(Box::pin(access::follow_quotas(mirror)).await);
         }
+        outcomes.push(Box::pin(self.add_replicas(&survey, &offer)).await);
+        outcomes.push(Box::pin(self.follow_queues_and_note_risks(&survey, &offer)).await);
         outcomes.push(Box::pin(self.note_left_out(&survey, &offer)).await);
         Ok(outcomes)
+    }
+
+    async fn add_replicas(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+        let mirror = &*self.mirror;
+        let known = *self.default_factor.lock();
+        let default = match known {
+            Some(factor) => factor,
+            None => {
+                let defaults = Defaults::read(mirror, &mirror.journal.unused_name()).await?;
+                *self.default_factor.lock().insert(defaults.replication_factor.unwrap_or(1))
+            }
+        };
+        replicas::grow(mirror, survey, offer, default).await
+    }
+
+    /// Records each kind of risk on its own, so that a kind that cannot be judged keeps its last result (MIRROR-26).
+    async fn follow_queues_and_note_risks(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+        let mirror = &*self.mirror;
+        let topics = risks::assessable(survey, offer);
+        let missing = mirror.missing(survey, offer).await;
+        let of_queues = async {
+            let mut queues = queues::read(mirror, &topics).await?;
+            queues::follow(mirror, &mut queues).await?;
+            risks::queues::assess(mirror, offer, &queues).await
+        };
+        let mut none = OwnComparisons::default();
+        let assessed = [
+            ("replicas", Ok(risks::replicas::assess(mirror, offer, &topics, &missing).await)),
+            ("erasures", Box::pin(risks::erasures::assess(mirror, &topics, &mut none)).await),
+            ("queues", Box::pin(of_queues).await),
+        ];
+        let mut outcomes = Vec::new();
+        for (kind, found) in assessed {
+            outcomes.push(async { risks::note(mirror, survey, offer, kind, found?).await }.await);
+        }
+        all(outcomes)?;
+        let mut decide = |notes: &Notes, changes: &mut Changes| {
+            changes.put_if_changed(
+                notes,
+                RISKS_ASSESSED,
+                &(!topics.is_empty() || missing.is_empty()),
+            );
+            changes.put_if_changed(notes, STATED_FACTOR, &mirror.settings.replication_factor);
+        };
+        mirror.journal.update(&mut decide).await
     }
 
     /// Lets the demoted topics follow that the source has promoted (MIRROR-17).
@@ -146,9 +200,7 @@ impl Manager {
         let left_out = left_out.into_iter().take(NOTED_LEFT_OUT);
         let left_out = map_of(left_out.map(|(name, finding)| (name, finding.to_string())));
         let mut decide = |notes: &Notes, changes: &mut Changes| {
-            if notes.get::<BTreeMap<String, String>>(LEFT_OUT).unwrap_or_default() != left_out {
-                changes.put(LEFT_OUT.to_owned(), &left_out);
-            }
+            changes.put_if_changed(notes, LEFT_OUT, &left_out);
         };
         self.mirror.journal.update(&mut decide).await?;
         left_out.into_values().next().map_or(Ok(()), |why| Err(Error::refusal(why)))

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_command_support::mirror_notes::{Finding, Level};
-use millrace_host::Host;
+use millrace_host::{Host, Mutex};
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{ErrorCode, MirrorOf, TopicId, set_of};
+use millrace_model::{ErrorCode, MirrorOf, TopicId, map_of, set_of};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 
 use crate::error::{Error, Result};
@@ -58,6 +58,8 @@ pub struct Offer {
     pub topics: BTreeMap<String, Arc<TopicMetadata>>,
     /// The chosen topics that are left out, since they would be copied in a circle.
     pub echoes: Vec<String>,
+    /// The chosen topics that a mistaken part of `exclude` was probably meant for, each with that part.
+    withheld: BTreeMap<String, String>,
     /// What the topics follow that are mirrors themselves.
     pub origins: BTreeMap<String, MirrorOf>,
     /// The topics that may be mirrors, since this client may not read their settings.
@@ -148,9 +150,10 @@ impl Mirror {
     }
 
     /// The source's mirror of this cluster, which has this name. Only its inspection may be used, and that goes by
-    /// this mirror's choice of topics and groups.
-    pub(crate) fn opposite(&self, name: &str) -> Arc<Mirror> {
+    /// this mirror's choice of topics and groups, and by the `replication.factor` of the other file.
+    pub(crate) fn opposite(&self, name: &str, replication_factor: Option<i16>) -> Arc<Mirror> {
         let mut settings = self.settings.clone();
+        settings.replication_factor = replication_factor;
         name.clone_into(&mut settings.name);
         Mirror::new(settings, self.here.client.clone(), self.source.client.clone())
     }
@@ -217,13 +220,23 @@ impl Mirror {
     pub(crate) async fn offer(&self) -> Result<Offer> {
         let cluster = self.source.look_up(&[]).await?;
         let prefix = self.settings.topics.as_ref().map_or("", |topics| topics.prefix());
-        let choice = |name: &str, is_internal: bool| !is_internal && self.settings.has_topic(name);
+        let mistakes = Mutex::new(self.settings.doubtful_exclusions());
+        let choice = |name: &str, is_internal: bool| {
+            mistakes.lock().retain(|part| !part.filter.matches(name));
+            !is_internal && self.settings.has_topic(name)
+        };
         let listed = self
             .source
             .ask("list the topics", self.source.client.find_topics(prefix, &choice))
             .await?;
+        let withheld = map_of(listed.iter().filter_map(|topic| {
+            let mistakes = mistakes.lock();
+            let part = mistakes.iter().find(|part| part.may_mean(&topic.name))?;
+            Some((topic.name.clone(), part.text.clone()))
+        }));
         let mut offer = Offer {
             cluster,
+            withheld,
             topics: listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
             echoes: Vec::new(),
             origins: BTreeMap::new(),
@@ -268,7 +281,7 @@ impl Mirror {
             let was_promoted = |note: TopicNote| !note.cuts.is_empty() && !note.is_back;
             !present.contains(&name) && !notes.get(&TopicNote::key(&name)).is_some_and(was_promoted)
         });
-        missing.cloned().collect()
+        missing.filter(|name| !offer.withheld.contains_key(*name)).cloned().collect()
     }
 
     /// The topics that the file chooses and that will not be copied, by their names here.
@@ -291,6 +304,10 @@ impl Mirror {
                     let (why, remedy) = self.why_occupied(offer, source_name, &name).await;
                     (why.to_owned(), remedy.to_owned())
                 }
+                None if offer.withheld.contains_key(source_name) => (
+                    format!("'{}' in the file's exclude may mean it", offer.withheld[source_name]),
+                    "correct exclude".to_owned(),
+                ),
                 None => (
                     "it was promoted and then deleted here".to_owned(),
                     "add it to exclude, or copy it again with `millrace mirror demote`".to_owned(),
@@ -391,12 +408,12 @@ impl Mirror {
             .collect()
     }
 
-    /// Creates a topic here, unless another process has just done so.
-    pub(crate) async fn create(&self, new: &NewTopic) -> Result<()> {
+    /// Creates a topic here, unless another process has just done so. Returns whether this call has created it.
+    pub(crate) async fn create(&self, new: &NewTopic) -> Result<bool> {
         let doing = format!("create topic {}", new.name);
         match self.here.ask(&doing, self.here.client.create_topic(new)).await {
-            Err(error) if error.code == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
-            created => created,
+            Err(error) if error.code == Some(ErrorCode::TopicAlreadyExists) => Ok(false),
+            created => created.map(|()| true),
         }
     }
 
@@ -405,7 +422,7 @@ impl Mirror {
         if self.journal.exists().await? {
             Ok(())
         } else {
-            self.create(&self.journal.new_topic(&self.settings)).await
+            self.create(&self.journal.new_topic(&self.settings)).await.map(drop)
         }
     }
 

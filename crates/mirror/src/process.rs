@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join4};
+use futures::future::{BoxFuture, join5};
 use millrace_command_support::mirror_notes::{
     Finding, Level, Notes, PROCESSES, ProcessNote, READINESS, Readiness,
 };
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::copier::{Copier, Job};
 use crate::core::members::{Members, owner};
+use crate::erasures;
 use crate::error::Result;
 use crate::inspection::{Goal, Inspection};
 use crate::journal::{Changes, TOPICS, TopicNote};
@@ -23,6 +24,7 @@ use crate::limits::{FAREWELL, NOTE_BATCH_BYTES, PAUSE, ROUNDS_PER_INSPECTION};
 use crate::manager::Manager;
 use crate::metrics;
 use crate::mirror::{Mirror, Topic};
+use crate::risks::schemas::SchemaSearch;
 
 /// One process of a mirror.
 pub struct Process {
@@ -75,11 +77,12 @@ impl Process {
     /// Copies until the future is dropped. It outlasts all errors of both clusters.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            join4(
+            join5(
                 Box::pin(self.keep_alive()),
                 Box::pin(self.keep_share()),
                 Box::pin(self.keep_managing()),
                 Box::pin(self.keep_inspecting()),
+                Box::pin(self.keep_searching()),
             )
             .await;
         })
@@ -237,6 +240,28 @@ impl Process {
         }
     }
 
+    /// Searches for records that the source has erased, and for foreign schema ids. These searches read whole topics,
+    /// so they have a loop of their own.
+    async fn keep_searching(&self) {
+        let mirror = &*self.mirror;
+        let mut schemas = SchemaSearch::default();
+        loop {
+            sleep(mirror.settings.times.round).await;
+            if !self.is_manager() {
+                continue;
+            }
+            let outcomes = [
+                ("erased records", Box::pin(erasures::compare_all(mirror)).await),
+                ("foreign schema ids", Box::pin(schemas.round(mirror)).await),
+            ];
+            for (what, outcome) in outcomes {
+                if let Err(error) = outcome {
+                    log_limited!(warn, what, "the search for {what} will be repeated: {error}");
+                }
+            }
+        }
+    }
+
     /// It is a loop of its own, so that a slow inspection delays no offsets.
     async fn keep_inspecting(&self) {
         let mirror = &*self.mirror;
@@ -246,7 +271,8 @@ impl Process {
                 continue;
             }
             let inspected_ms = mirror.host().clock.wall().get();
-            let mut inspection = Inspection::new(mirror, &|_| true, Goal::Following, false);
+            let mut inspection =
+                Inspection::new(mirror, &|_| true, Goal::Following, false).without_searches();
             let readiness = match Box::pin(inspection.look()).await {
                 Ok(found) => shortened(found.readiness),
                 Err(error) => {

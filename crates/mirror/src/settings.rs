@@ -41,6 +41,8 @@ pub struct Settings {
     /// The alternatives of which `topics` consists.
     pub(crate) listed_topics: Arc<[Alternative]>,
     exclude: Option<Arc<TopicFilter>>,
+    /// The alternatives of which `exclude` consists.
+    pub(crate) listed_exclusions: Arc<[Alternative]>,
     /// `None` stands for no groups.
     pub(crate) groups: Option<Arc<TopicFilter>>,
     excluded_groups: Option<Arc<TopicFilter>>,
@@ -60,6 +62,8 @@ pub struct Settings {
 pub struct Alternative {
     pub text: String,
     pub filter: TopicFilter,
+    /// What the writer probably meant, if the text looks like a shell pattern, a list or a name with a comment.
+    meant: Option<TopicFilter>,
 }
 
 impl Alternative {
@@ -75,6 +79,7 @@ impl Alternative {
                 Some(Alternative {
                     text: part.replace("\\.", "."),
                     filter: TopicFilter::new(part).ok()?,
+                    meant: probable_meaning(part),
                 })
             });
         // A flag such as (?i) applies to the later alternatives too.
@@ -85,6 +90,33 @@ impl Alternative {
     pub fn is_name(&self) -> bool {
         !self.text.contains(['*', '+', '?', '[', '(', '{', '\\'])
     }
+
+    /// Whether it looks like something other than a regular expression.
+    pub fn is_doubtful(&self) -> bool {
+        self.meant.is_some()
+    }
+
+    /// Whether it is doubtful, and its writer probably meant this topic.
+    pub fn may_mean(&self, name: &str) -> bool {
+        self.meant.as_ref().is_some_and(|meant| meant.matches(name))
+    }
+}
+
+/// Reads `a;b` and `a b` as lists, `a # b` as a name with a comment, and `a*` as a shell pattern. `None` for a text
+/// that has none of these forms.
+fn probable_meaning(part: &str) -> Option<TopicFilter> {
+    let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let without_comment = part.split(['#', '/']).next().unwrap_or_default();
+    if without_comment.contains(['[', '(', '{']) && without_comment == part {
+        return None;
+    }
+    let words = without_comment.split([';', ':', ' ', '"', '\'']).filter(|word| !word.is_empty());
+    let words = words.map(|word| {
+        let is_shell_pattern = word.chars().all(|letter| is_in_name(letter) || letter == '*');
+        if is_shell_pattern { word.replace(".*", "*").replace('*', ".*") } else { word.to_owned() }
+    });
+    let meant = Vec::from_iter(words).join("|");
+    if meant == part { None } else { TopicFilter::new(&meant).ok() }
 }
 
 impl Settings {
@@ -100,6 +132,7 @@ impl Settings {
             topics: None,
             listed_topics: Arc::default(),
             exclude: None,
+            listed_exclusions: Arc::default(),
             groups: None,
             excluded_groups: None,
             copies_acls: false,
@@ -155,7 +188,10 @@ impl Settings {
                 self.topics = Some(filter()?.ok_or_else(expression)?);
                 self.listed_topics = Alternative::all_of(value);
             }
-            "exclude" => self.exclude = filter()?,
+            "exclude" => {
+                self.exclude = filter()?;
+                self.listed_exclusions = Alternative::all_of(value);
+            }
             "groups" => self.groups = filter()?,
             "groups.exclude" => self.excluded_groups = filter()?,
             "acls" => self.copies_acls = flag()?,
@@ -194,6 +230,16 @@ impl Settings {
     /// Whether `exclude` matches a name at the source.
     pub(crate) fn is_excluded(&self, name: &str) -> bool {
         self.exclude.as_ref().is_some_and(|exclude| exclude.matches(name))
+    }
+
+    /// The parts of `exclude` that are mistakes, unless they match a topic.
+    pub(crate) fn doubtful_exclusions(&self) -> Vec<&Alternative> {
+        self.listed_exclusions.iter().filter(|part| part.is_doubtful()).collect()
+    }
+
+    /// The replication factor that the file states in place of the source's.
+    pub(crate) fn stated_factor(&self) -> Option<usize> {
+        self.replication_factor.map(|factor| factor.unsigned_abs().into())
     }
 
     /// Whether the positions of this group are to be copied.
@@ -277,6 +323,25 @@ mod tests {
                 format!("{} {}", if part.is_name() { "name" } else { "pattern" }, part.text)
             });
             assert_eq!(Vec::from_iter(parts).join(", "), expected);
+        }
+    }
+
+    #[test]
+    fn a_list_a_comment_and_a_shell_pattern_are_doubtful_exclusions() {
+        for (exclude, expected) in [
+            ("orders;lines", Some([true, true])),
+            ("orders lines", Some([true, true])),
+            ("orders # not the lines (yet)", Some([true, false])),
+            ("tmp-.*; lines", Some([false, true])),
+            ("order*", Some([true, false])),
+            ("orders, lines", None),
+            ("order.*|l[a-z]*|x\\\\d*|(?:a)", None),
+        ] {
+            let settings = read(&format!("exclude={exclude}")).unwrap();
+            let doubtful = settings.doubtful_exclusions();
+            let meant =
+                doubtful.first().map(|part| ["orders", "lines"].map(|name| part.may_mean(name)));
+            assert_eq!(meant, expected, "{exclude}");
         }
     }
 

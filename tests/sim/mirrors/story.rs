@@ -37,7 +37,7 @@ type Command<T> = fn(Arc<Mirror>, Order) -> BoxFuture<'static, millrace_mirror::
 const PROMOTE: Command<Vec<Cut>> =
     |mirror, order| Box::pin(async move { commands::promote(&mirror, &order, QUIET).await });
 const FAIL_OVER: Command<Vec<Cut>> =
-    |mirror, order| Box::pin(async move { commands::failover(&mirror, &order).await });
+    |mirror, order| Box::pin(async move { Ok(commands::failover(&mirror, &order).await?.cuts) });
 const DEMOTE: Command<()> =
     |mirror, order| Box::pin(async move { commands::demote(&mirror, &order).await.map(drop) });
 const WAIT: Command<()> =

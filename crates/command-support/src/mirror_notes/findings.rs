@@ -21,7 +21,7 @@ pub enum Level {
 }
 
 /// One fact that an operator should know before a promotion.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Finding {
     /// What the finding means for a promotion.
     pub level: Level,

@@ -9,7 +9,7 @@ use millrace_command_support::table::Table;
 use millrace_model::Timestamp;
 use serde_json::json;
 
-use crate::commands::{Cut, Description, Outlook, Return};
+use crate::commands::{Cut, Description, FailedOver, Outlook, Return};
 use crate::wording::listed;
 
 /// The cell of a figure that is unknown or does not apply.
@@ -118,10 +118,11 @@ pub fn promoted(output: Output, cuts: &[Cut]) {
     }
 }
 
-pub fn failed_over(output: Output, cuts: &[Cut], groups: &[GroupStatus]) {
+pub fn failed_over(output: Output, done: &FailedOver, groups: &[GroupStatus]) {
+    let FailedOver { cuts, risks } = done;
     let text = "These partitions accept writes here. The source may have more records than the \
                 mirror last saw.";
-    output.print(text, &json!({"partitions": cuts, "groups": groups}));
+    output.print(text, &json!({"partitions": cuts, "groups": groups, "risks": risks}));
     let rows = cuts.iter().map(|cut| {
         let until =
             cut.complete_until_ms.map_or_else(|| "-".to_owned(), |ms| Timestamp(ms).to_utc());

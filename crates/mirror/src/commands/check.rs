@@ -5,18 +5,19 @@ mod permissions;
 
 use std::collections::BTreeMap;
 
-use millrace_client::{NewTopic, TopicMetadata};
+use millrace_client::NewTopic;
 use millrace_command_support::mirror_notes::{Finding, Level};
 use millrace_model::{ErrorCode, MirrorOf, TopicId, Uuid};
 use serde::Serialize;
 
 use self::inventory::Inventory;
 pub use self::permissions::{check_write, missing_permissions};
+use crate::core::replicas::factor;
 use crate::error::{Error, Obstacles, Result};
 use crate::groups;
-use crate::inspection::{Goal, Inspected, Inspection};
+use crate::inspection::{Goal, Inspected, Inspection, unmatched_exclusions};
 use crate::limits::{SETTINGS_PER_ROUND, SHORT_TOMBSTONES_MS};
-use crate::manager::topics::{Defaults, plan};
+use crate::manager::topics::plan;
 use crate::mirror::{Mirror, check_source};
 use crate::wording::listed;
 
@@ -50,12 +51,6 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
                       the Describe permission on the groups";
         findings.push(warning("the source lists no groups".to_owned(), remedy));
     }
-    let queues = Vec::from_iter(groups.values().filter(|group| group.is_share()));
-    if !queues.is_empty() {
-        let ids = listed(queues.iter().map(|group| &group.id));
-        let problem = format!("the settings of share groups are not copied ({ids})");
-        findings.push(warning(problem, "set those that you need here, with `millrace configs`"));
-    }
     findings.sort_by_key(|finding| finding.level);
     let topics = replicas.keys().filter_map(|name| found.offer.topics.get(name));
     Ok(Outlook {
@@ -74,7 +69,10 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
 pub async fn check_start(mirror: &Mirror) -> Result<Vec<String>> {
     if !mirror.journal.exists().await? {
         let (found, denied) = Box::pin(inspect(mirror)).await?;
-        Obstacles::from_iter(&denied).check()?;
+        // A topic that was copied by mistake cannot be taken back.
+        let mut mistakes = unmatched_exclusions(mirror).await?;
+        mistakes.retain(|finding| finding.level == Level::Obstacle);
+        Obstacles::from_iter(denied.iter().chain(&mistakes)).check()?;
         let mut findings = found.readiness.findings.clone();
         findings.retain(|finding| finding.level != Level::Pending);
         inspect_new_topics(mirror, &found, &mut findings).await?;
@@ -157,9 +155,9 @@ async fn inspect_new_topics(
     let mut left_out = BTreeMap::<String, Vec<String>>::new();
     let mut forgetful = Vec::new();
     for some in names.chunks(SETTINGS_PER_ROUND) {
-        let defaults = Defaults::read(mirror, &mirror.settings.name_here(&some[0])).await?;
         for (name, planned) in some.iter().zip(plan(mirror, &found.offer, some).await?) {
-            replicas.insert(name.clone(), defaults.replication_factor.unwrap_or(1));
+            let count = planned.as_ref().and_then(|planned| planned.topic.replication_factor);
+            replicas.insert(name.clone(), count.unwrap_or(1).unsigned_abs().into());
             let Some(planned) = planned else { continue };
             if !planned.left_out.is_empty() {
                 left_out.entry(planned.left_out).or_default().push(name.clone());
@@ -184,26 +182,9 @@ async fn inspect_new_topics(
             "raise the setting at the source before the mirror starts",
         ));
     }
-    // A partition that is being moved has further replicas.
-    let factor =
-        |topic: &TopicMetadata| topic.partitions.iter().map(|one| one.replicas.len()).min();
     for topic in &found.mirrors {
-        let present = mirror.here.client.cached_topic(&topic.name).and_then(|here| factor(&here));
+        let present = mirror.here.client.cached_topic(&topic.name).map(|here| factor(&here));
         replicas.insert(topic.source_name.clone(), present.unwrap_or(1));
-    }
-    let fewer = Vec::from_iter(replicas.iter().filter_map(|(name, ours)| {
-        let theirs = factor(found.offer.topics.get(name)?)?;
-        (*ours < theirs).then_some((name, ours, theirs))
-    }));
-    if let Some((name, ours, theirs)) = fewer.first() {
-        findings.push(warning(
-            format!(
-                "{} topic(s) get fewer replicas than at the source, such as {name} with {ours} \
-                 instead of {theirs}",
-                fewer.len()
-            ),
-            "set replication.factor in the mirror's file before they are created",
-        ));
     }
     Ok(replicas)
 }

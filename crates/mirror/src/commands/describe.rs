@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use millrace_command_support::mirror_notes::{
-    Finding, GroupRow, GroupStatus, Level, Notes, Readiness, State,
+    Finding, GroupRow, GroupStatus, Level, Notes, RISKS_ASSESSED, Readiness, State,
 };
-use millrace_model::map_of;
+use millrace_model::{map_of, set_of};
 use serde::Serialize;
 
 use super::order::Order;
 use crate::core::positions::GroupNote;
 use crate::error::Result;
 use crate::inspection::{Goal, Inspection};
-use crate::manager;
 use crate::mirror::{Mirror, Topic, available};
 use crate::side::{Bound, Offsets};
 use crate::wording::percent;
+use crate::{manager, risks};
 
 /// How a mirror is doing.
 #[derive(Serialize)]
@@ -111,6 +111,34 @@ pub async fn noted_groups(mirror: &Mirror, order: &Order) -> Vec<GroupStatus> {
     groups
 }
 
+/// The ways in which these topics were less safe than their source when a process last reached it.
+pub async fn noted_risks(mirror: &Mirror, topics: &[Topic]) -> Vec<Finding> {
+    let notes = mirror.journal.known().await;
+    let names = set_of(topics.iter().map(|topic| topic.name.as_str()));
+    let mut findings = risks::findings(&notes.risks(|name| names.contains(name)));
+    for topic in topics {
+        let status = notes.status(topic.id, mirror.journal.read_at());
+        if status.is_stale {
+            findings
+                .push(warning(topic, "it is stale, and may keep keys that the source has deleted"));
+        }
+        if status.state == State::Stopped {
+            findings.push(warning(topic, &status.problem));
+        }
+    }
+    if !topics.is_empty() && notes.get(RISKS_ASSESSED) != Some(true) {
+        findings.push(Finding {
+            level: Level::Warning,
+            problem: "no mirror process has recorded whether the copy is as safe as its source"
+                .to_owned(),
+            remedy: "check the replicas, the settings of share groups and the schemas, and erase \
+                     the keys here that were erased at the source"
+                .to_owned(),
+        });
+    }
+    findings
+}
+
 /// What is known without the source.
 async fn from_notes(mirror: &Mirror, order: &Order, topics: &[Topic], error: String) -> Readiness {
     let groups = noted_groups(mirror, order).await.into_iter().map(|one| GroupRow {
@@ -121,17 +149,8 @@ async fn from_notes(mirror: &Mirror, order: &Order, topics: &[Topic], error: Str
     });
     let mut findings =
         vec![Finding { level: Level::Obstacle, problem: error, remedy: String::new() }];
-    let notes = mirror.journal.known().await;
-    for topic in topics.iter().filter(|topic| topic.is_mirror) {
-        let status = notes.status(topic.id, mirror.journal.read_at());
-        if status.is_stale {
-            findings
-                .push(warning(topic, "it is stale, and may keep keys that the source has deleted"));
-        }
-        if status.state == State::Stopped {
-            findings.push(warning(topic, &status.problem));
-        }
-    }
+    let mirrors = Vec::from_iter(topics.iter().filter(|topic| topic.is_mirror).cloned());
+    findings.extend(noted_risks(mirror, &mirrors).await);
     let inspected_ms = mirror.journal.read_at().get();
     Readiness { inspected_ms, findings, groups: groups.collect(), ..Readiness::default() }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
-use millrace_command_support::mirror_notes::Notes;
+use millrace_command_support::mirror_notes::{Finding, Notes};
 use millrace_model::{Offset, Planted};
 use millrace_protocol::batch::restored::{MAX_SPAN, MIRROR_ACKS, filler};
 
+use super::describe::noted_risks;
 use super::order::{self, Cut, Order};
 use crate::core::convert::failover_marker;
 use crate::error::Result;
@@ -16,25 +17,35 @@ use crate::limits::FAILOVER_GAP;
 use crate::mirror::{Mirror, Topic, all};
 use crate::side::{Bound, by_leader};
 
+/// The result of a failover.
+pub struct FailedOver {
+    /// Where each partition has ceased to follow its source.
+    pub cuts: Vec<Cut>,
+    /// The ways in which the topics are less safe than their source was. None of them blocks a failover.
+    pub risks: Vec<Finding>,
+}
+
 /// Fails topics over. It asks the source nothing, and needs no process of the mirror.
 ///
 /// # Errors
 /// If the order matches no topic, or its time is over.
-pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<Cut>>> {
+pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<FailedOver>> {
     Box::pin(async move {
-        let cuts = order.patience(mirror).insist(|| attempt(mirror, order)).await?;
+        let topics = order.patience(mirror).insist(|| attempt(mirror, order)).await?;
+        let risks = noted_risks(mirror, &topics).await;
+        risks.iter().for_each(|risk| order.warn(risk));
         let left_out = mirror.journal.known().await.get::<BTreeMap<String, String>>(LEFT_OUT);
         for name in left_out.unwrap_or_default().keys().filter(|name| order.has(name)) {
             order.warn(format_args!(
                 "topic {name} was not part of the mirror, so it does not have the source's records"
             ));
         }
-        Ok(cuts)
+        Ok(FailedOver { cuts: order::cuts(mirror, &topics).await, risks })
     })
 }
 
 /// A topic with a partition that has no leader holds up no other.
-async fn attempt(mirror: &Mirror, order: &Order) -> Result<Vec<Cut>> {
+async fn attempt(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
     let mut chosen = order.survey(mirror).await?.topics;
     order.check(mirror, &chosen)?;
     let mut offline = None;
@@ -49,7 +60,7 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<Vec<Cut>> {
         Some(error) => {
             Err(error.advise("the topics whose partitions all have a leader accept writes"))
         }
-        None => Ok(order::cuts(mirror, &topics).await),
+        None => Ok(topics),
     }
 }
 

@@ -7,7 +7,7 @@ use millrace_model::set_of;
 use super::order::{self, Order};
 use crate::error::{Error, Obstacles, Result};
 use crate::inspection::{Goal, Inspection};
-use crate::journal::RIGHTS_ENDED;
+use crate::journal::{RIGHTS_ENDED, STATED_FACTOR};
 use crate::mirror::{Mirror, Offer, Topic, all};
 use crate::opposite::notes_at_source;
 use crate::side::Bound;
@@ -23,14 +23,14 @@ pub async fn rehearse(
     let open = topics.iter().filter(|topic| !topic.is_mirror && offer.follows(topic));
     for name in set_of(open.map(|topic| &offer.origins[&topic.source_name].name)) {
         let mut patience = order.patience(mirror);
-        if patience.insist(|| notes_at_source(mirror, name)).await?.is_none() {
+        let Some(notes) = patience.insist(|| notes_at_source(mirror, name)).await? else {
             order.warn(format_args!(
                 "the state of the source's mirror {name} was not checked, because that requires \
                  Read on its topic _mirror-{name}"
             ));
             continue;
-        }
-        let opposite = mirror.opposite(name);
+        };
+        let opposite = mirror.opposite(name, notes.get(STATED_FACTOR));
         let scope = |topic: &str| {
             order.has(topic) && offer.origins.get(topic).is_some_and(|origin| origin.name == *name)
         };

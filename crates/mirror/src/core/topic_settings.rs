@@ -7,7 +7,7 @@ use millrace_model::map_of;
 
 /// The settings that decide which records a topic takes and keeps. A mirror has the source's values,
 /// also inherited ones, since the defaults of this cluster may differ.
-const COPIED: [&str; 14] = [
+const COPIED: [&str; 18] = [
     POLICY,
     "compression.type",
     "delete.retention.ms",
@@ -22,7 +22,24 @@ const COPIED: [&str; 14] = [
     "retention.ms",
     SEGMENT_BYTES,
     "segment.ms",
+    TAKES_DEAD_LETTERS,
+    MIN_INSYNC_REPLICAS,
+    DURABILITY,
+    UNCLEAN_ELECTION,
 ];
+/// The settings of schema validation, with their defaults. Millrace describes them only if the topic sets them.
+const VALIDATION: [(&str, &str); 5] = [
+    ("confluent.key.schema.validation", "false"),
+    ("confluent.key.subject.name.strategy", "TopicNameStrategy"),
+    ("confluent.value.schema.validation", "false"),
+    ("confluent.value.subject.name.strategy", "TopicNameStrategy"),
+    ("millrace.schema.content.validation", "false"),
+];
+/// Whether share groups may write dead letters to a topic.
+pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+const DURABILITY: &str = "millrace.durability";
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 /// The settings that decide which old records a topic keeps.
 pub const RETENTION: [&str; 3] = [POLICY, LIMITS[0], LIMITS[1]];
 /// The limits of a topic's age and size.
@@ -38,10 +55,12 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 /// The `ConfigSource` of a topic's own setting.
 const OF_TOPIC: i8 = 1;
 
-/// The values that the mirror of a topic must have, as its own settings or as inherited ones.
-pub fn wanted(
+/// The values that the mirror of a topic must have, as its own settings or as inherited ones. `here` gives the
+/// value that a setting has in this cluster, which stays if it is safer than the source's.
+pub fn wanted<'a>(
     source: &[ConfigEntry],
     overrides: &BTreeMap<String, String>,
+    here: impl Fn(&str) -> Option<&'a str>,
 ) -> BTreeMap<String, String> {
     let value = |key: &str| text(source, key).map(str::to_owned);
     let copied = COPIED.into_iter().filter_map(|key| {
@@ -50,9 +69,38 @@ pub fn wanted(
             SEGMENT_BYTES => value(key)?.parse::<i64>().ok()?.max(MIN_SEGMENT_BYTES).to_string(),
             _ => value(key)?,
         };
+        let is_safer_here = here(key).is_some_and(|ours| safety(key, ours) > safety(key, &value));
+        (!is_safer_here).then(|| (key.to_owned(), value))
+    });
+    let validation = VALIDATION.into_iter().filter_map(|(key, default)| {
+        // A strategy may have its Java package before its name.
+        let value = value(key).filter(|value| is_own(source, key) || !value.ends_with(default))?;
         Some((key.to_owned(), value))
     });
-    map_of(copied.chain(overrides.clone()))
+    map_of(copied.chain(validation).chain(overrides.clone()))
+}
+
+/// The settings of validation that a mirror has, and its source no longer does. Apache Kafka does not have these
+/// settings at all, so a mirror of it keeps what an operator has set.
+pub fn dropped(
+    source: &[ConfigEntry],
+    wanted: &BTreeMap<String, String>,
+    ours: &[ConfigEntry],
+) -> Vec<&'static str> {
+    let is_known = |key| text(source, DURABILITY).or(text(source, key)).is_some();
+    let keys = VALIDATION.into_iter().map(|(key, _)| key);
+    keys.filter(|key| is_own(ours, key) && is_known(key) && !wanted.contains_key(*key)).collect()
+}
+
+/// A number that is higher for the safer values of a setting, and constant for settings that protect no record.
+fn safety(key: &str, value: &str) -> i64 {
+    let value = value.trim();
+    match key {
+        MIN_INSYNC_REPLICAS => value.parse().unwrap_or(0),
+        DURABILITY => i64::from(value == "fsync"),
+        UNCLEAN_ELECTION => i64::from(value.eq_ignore_ascii_case("false")),
+        _ => 0,
+    }
 }
 
 /// Whether a setting is the topic's own, and not inherited from its cluster.
@@ -62,9 +110,10 @@ pub fn is_own(settings: &[ConfigEntry], key: &str) -> bool {
 
 /// The topic's own settings that its mirror does not get, as a list of `NAME=VALUE`.
 pub fn left_out(source: &[ConfigEntry], wanted: &BTreeMap<String, String>) -> String {
-    let left = source
-        .iter()
-        .filter(|entry| entry.config_source == OF_TOPIC && !wanted.contains_key(&entry.name));
+    let left = source.iter().filter(|entry| {
+        let is_copied = wanted.contains_key(&entry.name) || COPIED.contains(&&*entry.name);
+        entry.config_source == OF_TOPIC && !is_copied
+    });
     let pairs =
         left.map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
     Vec::from_iter(pairs).join(", ")
@@ -110,4 +159,53 @@ fn limit(value: Option<&str>) -> i64 {
 
 fn text<'a>(settings: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
     settings.iter().find(|entry| entry.name == key)?.value.as_deref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each word is `NAME=VALUE` for a topic's own setting, or `NAME:VALUE` for an inherited one.
+    fn entries(words: &str) -> Vec<ConfigEntry> {
+        let entries = words.split(' ').filter_map(|word| {
+            let (name, value) = word.split_once(['=', ':'])?;
+            Some(ConfigEntry {
+                name: name.to_owned(),
+                value: Some(value.to_owned()),
+                config_source: if word.contains('=') { OF_TOPIC } else { 5 },
+                ..Default::default()
+            })
+        });
+        entries.collect()
+    }
+
+    #[test]
+    fn the_safer_value_wins_and_validation_follows() {
+        const VALIDATES: &str = "confluent.value.schema.validation=true";
+        for (source, ours, expected) in [
+            ("min.insync.replicas:2", "min.insync.replicas:1", "min.insync.replicas=2"),
+            ("min.insync.replicas=1", "min.insync.replicas:2", ""),
+            ("millrace.durability:page-cache", "millrace.durability:fsync", ""),
+            (
+                "millrace.durability:fsync",
+                "millrace.durability=page-cache",
+                "millrace.durability=fsync",
+            ),
+            ("unclean.leader.election.enable=true", "unclean.leader.election.enable:false", ""),
+            (VALIDATES, "", VALIDATES),
+            ("confluent.key.subject.name.strategy:io.confluent.TopicNameStrategy", "", ""),
+            ("", VALIDATES, ""),
+            (
+                "confluent.value.schema.validation:false",
+                VALIDATES,
+                "confluent.value.schema.validation",
+            ),
+        ] {
+            let [source, ours] = [source, ours].map(entries);
+            let wanted = wanted(&source, &BTreeMap::new(), |key| text(&ours, key));
+            let set = wanted.iter().map(|(key, value)| format!("{key}={value}"));
+            let removed = dropped(&source, &wanted, &ours).into_iter().map(str::to_owned);
+            assert_eq!(Vec::from_iter(set.chain(removed)).join(" "), expected);
+        }
+    }
 }

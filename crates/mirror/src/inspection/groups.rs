@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use millrace_client::GroupListing;
 use millrace_command_support::mirror_notes::{GROUP_TIMES, GroupRow, GroupTimes, Level};
-use millrace_model::set_of;
 
 use super::{Goal, Inspected, Inspection};
 use crate::core::positions::differing;
@@ -171,7 +170,7 @@ impl Inspection<'_> {
 
     /// Names a group that would begin at another record here than at the source.
     fn inspect_skips(&self, found: &mut Inspected, group: &Group<'_>) {
-        let Standing { there, here, unstarted, .. } = &group.standing;
+        let Standing { there, here, .. } = &group.standing;
         let id = &group.listing.id;
         if there.is_empty() || group.standing.has_committed {
             return;
@@ -189,25 +188,11 @@ impl Inspection<'_> {
             (at.offset.max(one.source_start) < one.start)
                 .then(|| format!("{} begins at offset {} here", one.here, one.start))
         });
-        let repeated = unstarted.iter().filter_map(|key| found.partition(key));
-        let repeated: i64 = repeated.map(|one| one.source_end - one.source_start).sum();
         if let Some(beginning) = skipping {
             found.add(
                 self.level_of_group_trouble(),
                 format!("{beginning}, after the committed offset of group {id}"),
                 "let the group read up to that offset at the source",
-            );
-        }
-        if repeated > 0 {
-            let topics = set_of(unstarted.iter().map(|(topic, _)| topic));
-            found.add(
-                Level::Warning,
-                format!(
-                    "share group {id} has no start offset at the source in some partitions of {}, so \
-                     it starts at their first record here, and gets up to {repeated} records from them",
-                    listed(topics)
-                ),
-                "to choose another start, reset the offsets of these partitions at the source",
             );
         }
     }

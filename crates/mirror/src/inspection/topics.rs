@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millrace_command_support::mirror_notes::{Level, State};
+use millrace_command_support::mirror_notes::{Finding, Level, State};
 
 use super::{Goal, Inspected, Inspection, Scope};
 use crate::error::Result;
 use crate::groups::Groups;
 use crate::manager::access;
 use crate::mirror::{Mirror, Topic};
+use crate::settings::is_internal;
 use crate::side::for_each;
 use crate::wording::listed;
 
@@ -84,6 +85,15 @@ impl Inspection<'_> {
                 "correct or remove it, or grant Describe on the topic at the source",
             );
         }
+    }
+
+    /// Names the parts of the file's `exclude` that match nothing.
+    pub(super) async fn inspect_exclusions(&self, found: &mut Inspected) -> Result<()> {
+        for mut finding in unmatched_exclusions(self.mirror).await? {
+            finding.level = finding.level.max(self.unless_forced());
+            found.readiness.findings.push(finding);
+        }
+        Ok(())
     }
 
     /// Whether a mirror can follow its source. If not, it adds the reason. `stop` is why a process has stopped.
@@ -192,6 +202,43 @@ impl Inspection<'_> {
         }
         Some(readers)
     }
+}
+
+/// A finding for each part of `exclude` that matches no topic of either cluster, since the mirror then copies what it
+/// was meant to leave out. A pattern may be meant for later topics, and a topic may have been deleted since the first
+/// `run`, so those are only warnings.
+pub async fn unmatched_exclusions(mirror: &Mirror) -> Result<Vec<Finding>> {
+    let Mirror { source, here, settings, journal } = mirror;
+    let mut parts = Vec::from_iter(settings.listed_exclusions.iter());
+    for (side, prefix) in [(source, ""), (here, settings.prefix.as_str())] {
+        if parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let listed = side.ask("list the topics", side.client.list_topics()).await?;
+        let names = Vec::from_iter(listed.iter().filter_map(|(name, _)| name.strip_prefix(prefix)));
+        parts.retain(|part| !names.iter().any(|name| part.filter.matches(name)));
+    }
+    parts.retain(|part| !is_internal(&part.text));
+    let is_new = !journal.exists().await?;
+    let findings = parts.into_iter().map(|part| {
+        let text = &part.text;
+        let (level, remedy) = if part.is_doubtful() {
+            let remedy = "separate names with commas, write .* for any text, and put a comment on \
+                          its own line";
+            (Level::Obstacle, remedy.to_owned())
+        } else if is_new && part.is_name() {
+            let remedy = format!("correct it, or write ({text}) if the topic does not exist yet");
+            (Level::Obstacle, remedy)
+        } else {
+            (Level::Warning, "correct it if it is misspelt".to_owned())
+        };
+        Finding {
+            level,
+            problem: format!("'{text}' in the file's exclude matches no topic"),
+            remedy,
+        }
+    });
+    Ok(findings.collect())
 }
 
 impl Inspected {

@@ -9,7 +9,10 @@ use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateT
 use tokio::sync::Notify;
 
 use super::agreement::Agreement;
+use super::replicas::usable_brokers;
+use crate::core::replicas::factor;
 use crate::core::topic_settings::{self, is_own};
+use crate::erasures::Marks;
 use crate::error::{Error, Result};
 use crate::limits::SETTINGS_PER_ROUND;
 use crate::mirror::{Mirror, Offer, POLICY, Survey, TOMBSTONES, Topic, all};
@@ -57,7 +60,11 @@ impl Defaults {
     }
 
     fn has(&self, key: &str, value: &str) -> bool {
-        self.settings.get(key).is_some_and(|default| default == value)
+        self.value(key) == Some(value)
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
     }
 }
 
@@ -71,23 +78,26 @@ pub async fn plan(
     let overrides = &mirror.settings.overrides;
     let defaults = Defaults::read(mirror, &mirror.settings.name_here(first)).await?;
     let described = mirror.source.settings(names, &[], None).await?;
+    let brokers = usable_brokers(&mirror.here).await.len();
     // With the wrong policy or retention, a copy would lose records.
     let is_stated = overrides
         .get(POLICY)
         .is_some_and(|policy| !policy.contains("delete") || mirror.settings.has_own_retention());
     let planned = names.iter().map(|name| {
         let entries = described.get(name).cloned().or_else(|| is_stated.then(Default::default))?;
-        let mut configs = topic_settings::wanted(&entries, overrides);
+        let mut configs = topic_settings::wanted(&entries, overrides, |key| defaults.value(key));
         configs.insert(MirrorOf::SETTING.to_owned(), mirror.origin(offer, &offer.topics[name]));
         let left_out = topic_settings::left_out(&entries, &configs);
         configs.retain(|key, value| is_pinned(mirror, &entries, key) || !defaults.has(key, value));
         let is_compacted =
             value_of(&entries, POLICY).is_some_and(|policy| policy.contains("compact"));
         let tombstones = value_of(&entries, TOMBSTONES).filter(|_| is_compacted);
+        let replicas = factor(&offer.topics[name]).min(brokers);
+        let replicas = replicas.max(defaults.replication_factor.unwrap_or(1)) as i16;
         let topic = NewTopic {
             name: mirror.settings.name_here(name),
             partitions: Some(offer.topics[name].partitions.len() as i32),
-            replication_factor: mirror.settings.replication_factor,
+            replication_factor: mirror.settings.replication_factor.or(Some(replicas)),
             configs,
             ..NewTopic::default()
         };
@@ -123,8 +133,10 @@ pub async fn create(
     for names in mirror.missing(survey, offer).await.chunks(SETTINGS_PER_ROUND) {
         mirror.probe_brokers().await?;
         let planned = Vec::from_iter(names.iter().zip(plan(mirror, offer, names).await?));
-        let created =
-            for_each(&planned, |(name, planned)| create_one(mirror, name, planned.as_ref()));
+        let marks = Marks::read(mirror).await?;
+        let created = for_each(&planned, |(name, planned)| {
+            create_one(mirror, name, planned.as_ref(), &marks)
+        });
         outcomes.extend(created.await);
     }
     if outcomes.iter().any(Result::is_ok) {
@@ -133,21 +145,29 @@ pub async fn create(
     all(outcomes).map(drop)
 }
 
-async fn create_one(mirror: &Mirror, source_name: &str, planned: Option<&Planned>) -> Result<()> {
+async fn create_one(
+    mirror: &Mirror,
+    source_name: &str,
+    planned: Option<&Planned>,
+    marks: &Marks,
+) -> Result<()> {
     let Planned { topic, left_out, .. } = planned.ok_or_else(|| {
         let problem =
             format!("the mirror's user at the source lacks DescribeConfigs on topic {source_name}");
         Error::refusal(problem).advise(WITHOUT_SETTINGS)
     })?;
-    mirror.create(topic).await?;
+    if !mirror.create(topic).await? {
+        return Ok(());
+    }
     let settings_left_out = Some(left_out.as_str()).filter(|list| !list.is_empty());
     tracing::info!(
         topic = topic.name,
         partitions = topic.partitions,
+        replicas = topic.replication_factor,
         settings_left_out,
         "created a mirror"
     );
-    Ok(())
+    marks.note_new_topic(mirror, source_name).await
 }
 
 /// Compares the settings of some topics; each round takes the next ones.
@@ -177,22 +197,25 @@ pub async fn copy_settings(mirror: &Mirror, topics: Vec<&Topic>) -> Result<()> {
     for topic in topics {
         let Some(ours) = ours.get(&topic.name) else { continue };
         let theirs = theirs.get(&topic.source_name).cloned().unwrap_or_default();
-        let mut wanted = topic_settings::wanted(&theirs, &settings.overrides);
+        let mut wanted =
+            topic_settings::wanted(&theirs, &settings.overrides, |key| value_of(ours, key));
+        let dropped = topic_settings::dropped(&theirs, &wanted, ours);
         wanted.retain(|key, value| {
             value_of(ours, key) != Some(value.as_str())
                 || (is_pinned(mirror, &theirs, key) && !is_own(ours, key))
         });
-        if wanted.is_empty() {
+        if wanted.is_empty() && dropped.is_empty() {
             continue;
         }
         if defaults.is_none() && wanted.keys().any(|key| !is_pinned(mirror, &theirs, key)) {
             defaults = Some(Defaults::read(mirror, &mirror.journal.unused_name()).await?);
         }
-        let changes = Vec::from_iter(wanted.iter().map(|(key, value)| {
+        let mut changes = Vec::from_iter(wanted.iter().map(|(key, value)| {
             let is_default = defaults.as_ref().is_some_and(|defaults| defaults.has(key, value));
             let is_inherited = is_default && !is_pinned(mirror, &theirs, key);
             (key.as_str(), (!is_inherited).then_some(value.as_str()))
         }));
+        changes.extend(dropped.into_iter().map(|key| (key, None)));
         let doing = format!("change the settings of {}", topic.name);
         let altering = here.client.alter_configs(ConfigKind::Topic, &topic.name, &changes);
         outcomes.push(here.ask(&doing, altering).await);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_client::{BrokerNode, ClientError};
-use millrace_protocol::batch::restored;
+use millrace_protocol::batch::{batches, restored};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use millrace_protocol::messages::produce_request::{
@@ -30,6 +30,14 @@ const LAST_VERSION_WITH_REPLICA_ID: i16 = 14;
 pub struct Fetched {
     pub batches: Bytes,
     pub aborted: Vec<AbortedTransaction>,
+}
+
+impl Fetched {
+    /// The offset behind the last whole batch; 0 without one.
+    pub fn end(&self) -> Result<i64> {
+        let last = batches(&self.batches).map_while(|batch| batch.ok()).last();
+        Ok(last.map(|batch| batch.header()).transpose()?.map_or(0, |last| last.next_offset().get()))
+    }
 }
 
 impl From<PartitionData> for Fetched {

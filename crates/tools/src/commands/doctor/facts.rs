@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
-use millrace_command_support::mirror_notes::{GroupStatus, TopicStatus};
+use millrace_command_support::mirror_notes::{GroupStatus, Risk, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
     BudgetReport, DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport,
@@ -212,6 +212,8 @@ pub struct Mirror {
     pub has_process: bool,
     /// The errors of its last round.
     pub problems: Vec<String>,
+    /// The ways in which its topics are less safe than their source.
+    pub risks: Vec<Risk>,
     /// The groups whose offsets it copies or has copied, by id.
     pub groups: BTreeMap<String, GroupStatus>,
 }

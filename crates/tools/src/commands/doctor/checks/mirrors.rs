@@ -1,11 +1,11 @@
-//! Mirrors that have stopped, are stale, stay behind, have no process, or whose rounds fail, and
-//! groups whose copied offsets are old.
+//! Mirrors that have stopped, are stale, stay behind, have no process, whose rounds fail, or that are less
+//! safe than their source, and groups whose copied offsets are old.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use millrace_command_support::explanation::quoted;
-use millrace_command_support::mirror_notes::State;
+use millrace_command_support::mirror_notes::{Level, Risk, State};
 use millrace_command_support::txn_diagnosis::span;
 use millrace_model::MirrorOf;
 
@@ -46,6 +46,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         if !mirror.problems.is_empty() {
             findings.push(failed_round(name, &mirror.problems, commands));
         }
+        findings.extend(risks(name, mirror, commands));
         // Without a process all offsets grow old, and the finding for the topics names that cause.
         if mirror.has_topics && mirror.has_process {
             findings.extend(old_offsets(name, mirror, facts.max_delay_ms, commands));
@@ -120,6 +121,21 @@ fn old_offsets(
                 .step("see what the mirror is waiting for", describe(name, commands))
         };
         Some(finding)
+    });
+    findings.collect()
+}
+
+/// One finding for each risk that makes `promote` refuse.
+fn risks(name: &str, mirror: &Mirror, commands: &Commands) -> Vec<Finding> {
+    let mut grouped = Risk::grouped(&mirror.risks);
+    grouped.retain(|risk, _| risk.level == Level::Obstacle);
+    let findings = grouped.into_iter().map(|(risk, topics)| {
+        let topics = named("topic", &topics);
+        Check::Mirror
+            .warning(format!("mirror {name} is less safe than its source in {topics}"))
+            .effect(&risk.problem)
+            .effect("a promotion needs --force, and a failover would accept this risk")
+            .step(&risk.remedy, describe(name, commands))
     });
     findings.collect()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
 use millrace_command_support::mirror_notes::{Notes, TopicStatus};
-use millrace_model::{MirrorOf, Timestamp, TopicId};
+use millrace_model::{MirrorOf, Timestamp, TopicId, set_of};
 
 use super::survey::{BATCH, Subject, Survey};
 use crate::commands::doctor::facts::{Facts, Mirror, keys};
@@ -37,10 +37,12 @@ pub async fn gather(survey: &Survey, facts: &mut Facts) {
         match of_mirror(&survey.cluster, &mut notes, &topics, facts.now).await {
             Ok(found) => {
                 let groups = notes.groups(facts.now).into_iter();
+                let names = set_of(topics.iter().copied());
                 let mirror = Mirror {
                     has_topics: !found.is_empty(),
                     has_process: notes.processes(facts.now) > 0,
                     problems: notes.problems(facts.now),
+                    risks: notes.risks(|topic| names.contains(topic)),
                     groups: groups.map(|status| (status.group.clone(), status)).collect(),
                 };
                 facts.mirrors.insert(name, mirror);

@@ -1,6 +1,8 @@
 //! What doctor says of mirrors and of the groups whose offsets they copy. `tests/console` runs a real mirror.
 
-use millrace_command_support::mirror_notes::{GroupStatus, State, TopicStatus};
+use millrace_command_support::mirror_notes::{
+    Finding, GroupStatus, Level, Risk, State, TopicStatus,
+};
 use millrace_protocol::report::BudgetReport;
 
 use super::{broker, check, findings_after, inherit};
@@ -151,6 +153,20 @@ fn old_offsets_of_a_finished_or_unattended_mirror_are_no_finding() {
             TopicStatus { mirror: "old".into(), state: State::Unattended, ..Default::default() };
         facts.mirror_topics.insert("t".into(), status);
     });
+}
+
+#[test]
+fn a_risk_is_found_if_it_blocks_a_promotion() {
+    for (level, expected, words) in [
+        (Level::Obstacle, "Warning mirror", "less safe than its source in topics a, b"),
+        (Level::Pending, "", ""),
+    ] {
+        check(expected, words, |facts| {
+            let finding = Finding { level, problem: "too few".into(), remedy: "add some".into() };
+            let risk = |topic: &str| Risk { topic: topic.into(), finding: finding.clone() };
+            mirror(facts).risks = vec![risk("a"), risk("b")];
+        });
+    }
 }
 
 #[test]
