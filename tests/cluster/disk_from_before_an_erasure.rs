@@ -57,7 +57,7 @@ fn expect_erased_log_at_node_1(cluster: &Cluster) {
 fn expect_erased_at_node_1(cluster: &Cluster) {
     expect_erased_log_at_node_1(cluster);
     wait::until("the outdated copy to go", MINUTE, || match findings(cluster) {
-        said if said.contains("a repair replaced") => Err(said),
+        said if said.contains("a repair replaced") || said.contains("erased keys") => Err(said),
         _ => Ok(()),
     });
 }

@@ -1,5 +1,5 @@
 //! Every replica that holds all is gone, and the operator orders an unclean election: it works, and
-//! only then. The records that it cuts are set aside. (R23)
+//! only then. The records that it cuts are set aside, and outlast the erasure of another key. (R23)
 
 use std::process::Command;
 use std::time::Duration;
@@ -32,7 +32,12 @@ fn unclean_election_ordered() {
         partitions[0].isr.len() == 1
     });
     assert_eq!(send("only node 4 has it"), Ok(1));
-    stored::wait_high_watermark(cluster.node(4).data(), "torn", 0, 2);
+    let produce = format!(
+        "echo 'ann:a secret' | {} produce torn --bootstrap-server {bootstrap} --property parse.key=true --property key.separator=:",
+        binary(&cluster)
+    );
+    assert!(Command::new("sh").args(["-c", &produce]).status().expect("a shell").success());
+    stored::wait_high_watermark(cluster.node(4).data(), "torn", 0, 3);
     cluster.kill(4);
     cluster.restart(5);
     cluster.wait_partitions("torn", "no leader", MINUTE, |seen| seen[0].leader.is_none());
@@ -49,21 +54,49 @@ fn unclean_election_ordered() {
 
     let [finding] = &set_aside(&cluster)[..] else { panic!("{:?}", set_aside(&cluster)) };
     assert_eq!(finding["severity"], "warning");
-    let problem = "broker 4 has set aside offsets 1 to 1 of partition torn-0: the records were \
+    let problem = "broker 4 has set aside offsets 1 to 2 of partition torn-0: the records were \
                    committed, but the leader does not have them";
     assert_eq!(finding["problem"], problem);
-    let advised = finding["steps"][0]["commands"][0].as_str().expect("a command");
-    let binary = cluster.tool("doctor").get_program().to_string_lossy().into_owned();
-    let line = advised.replace("do millrace ", &format!("do {binary} "));
-    let dumped = Command::new("sh").args(["-c", &line]).output().expect("a shell");
-    let records = String::from_utf8_lossy(&dumped.stdout);
-    assert!(records.contains("only node 4 has it") && !records.contains("both"), "{dumped:?}");
+    assert!(saved_records(&cluster).contains("a secret"));
+    expect_erasure_to_keep_the_other_record(&mut cluster);
 
     cluster.tool_output("topics --delete --topic torn").expect("a live cluster");
     wait::until("the folder to go with its topic", MINUTE, || match &set_aside(&cluster)[..] {
         [] => Ok(()),
         left => Err(format!("{left:?}")),
     });
+}
+
+fn expect_erasure_to_keep_the_other_record(cluster: &mut Cluster) {
+    let said = cluster.tool_output("erase --topic torn --key ann --yes").expect("a live cluster");
+    assert!(said.contains("complete: 1 copies"), "{said}");
+    // No client can search the folder for the keys with a prefix.
+    let said = cluster.tool_output("erase --topic torn --key-prefix b --yes").expect_err("a gap");
+    assert!(said.contains("broker 4 has set aside records in"), "{said}");
+    // A start removes old copies, and does so before the next erasure completes.
+    cluster.stop(4);
+    cluster.restart(4);
+    cluster.wait_in_sync("torn", MINUTE);
+    cluster.tool_output("erase --topic torn --key bob --yes").expect("a live cluster");
+    let records = saved_records(cluster);
+    assert!(records.contains("only node 4 has it") && !records.contains("both"), "{records}");
+    assert!(!records.contains("a secret"), "{records}");
+    let problem = set_aside(cluster)[0]["problem"].to_string();
+    assert!(problem.contains("the leader does not have them"), "{problem}");
+}
+
+/// What the command prints that doctor advises.
+fn saved_records(cluster: &Cluster) -> String {
+    let findings = set_aside(cluster);
+    let advised = findings[0]["steps"][0]["commands"][0].as_str().expect("a command");
+    let line = advised.replace("do millrace ", &format!("do {} ", binary(cluster)));
+    let dumped = Command::new("sh").args(["-c", &line]).output().expect("a shell");
+    assert!(dumped.status.success(), "{dumped:?}");
+    String::from_utf8_lossy(&dumped.stdout).into_owned()
+}
+
+fn binary(cluster: &Cluster) -> String {
+    cluster.tool("doctor").get_program().to_string_lossy().into_owned()
 }
 
 /// What doctor says of records that are set aside.

@@ -211,7 +211,9 @@ def test_keys_keep_their_branch_and_an_ambiguous_key_is_not_guessed(registry: Re
     assert registry.command('get --topic branches --key {"long":5}') == "b\n"
     assert "fits both int and long" in registry.command(produce, "5\td\n", status=1)
     assert "fits both int and long" in registry.command("get --topic branches --key 5", status=2)
-    assert "matches no schema version" in registry.command("erase --topic branches --key 5 --yes", status=1)
+    assert "fits both int and long" in registry.command("erase --topic branches --key 5 --yes", status=1)
+    assert "Found 1 record" in registry.command('erase --topic branches --key {"long":5} --yes')
+    assert printed(registry, "branches", 2) == "a\nc\n"
 
 
 def test_the_proxy_can_keep_the_field_names_of_the_schema(tmp_path: Path) -> None:

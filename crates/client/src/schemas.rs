@@ -4,6 +4,7 @@
 //! finds only what the registry has shown to that caller.
 
 mod encoder;
+mod key_matcher;
 mod keys;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub use self::encoder::JsonEncoder;
+pub use self::key_matcher::{KeyComparison, KeyMatcher};
 pub use self::keys::{EncodedKey, KeySchemas};
 use crate::cluster::ClusterClient;
 use crate::consumer::ConsumerRecord;

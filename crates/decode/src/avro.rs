@@ -7,6 +7,7 @@
 
 mod compatible;
 mod encode;
+mod key_fields;
 mod legacy;
 mod logical;
 mod number;
@@ -17,6 +18,7 @@ mod validate;
 
 pub use self::compatible::cannot_read;
 pub use self::encode::encode;
+pub use self::key_fields::add_key_fields;
 pub use self::legacy::legacy_identity;
 pub use self::print::{identity, texts};
 pub use self::schema::Schema;

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::document::{Document, Json, Shape, Style, Wrong};
 use crate::error::{DecodeError, Misfit, SchemaError};
 use crate::input::Input;
+use crate::key_value::KeyFields;
 use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES};
 use crate::notation::read::has_lone_surrogate;
 use crate::output::Output;
@@ -263,6 +264,15 @@ impl Definition {
                 let document = Document::of_record(split(header, bytes)?.1)?;
                 Ok(json_schema::validate(schema, document.root())?)
             }
+        }
+    }
+
+    /// Adds the defaults and aliases of this schema's fields. Protobuf stores neither defaults nor names.
+    pub(crate) fn add_key_fields(&self, fields: &mut KeyFields) {
+        match &self.types {
+            Types::Avro(schema) => avro::add_key_fields(schema, fields),
+            Types::Json(schema) => fields.add_properties(schema.json()),
+            Types::Protobuf(_) => {}
         }
     }
 

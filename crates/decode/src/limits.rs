@@ -116,3 +116,9 @@ pub(crate) const MAX_RANGES: usize = 500;
 
 /// The ranges of an `extensions` statement with options, which a descriptor repeats for each range.
 pub(crate) const MAX_RANGES_WITH_OPTIONS: usize = 4;
+
+/// How deep in a key the defaults and aliases of fields are applied when keys are compared.
+pub(crate) const MAX_KEY_DEPTH: usize = 16;
+
+/// The fields of one schema whose defaults and aliases are applied. A small schema can repeat a type exponentially often.
+pub(crate) const MAX_KEY_FIELDS: usize = 1_000;

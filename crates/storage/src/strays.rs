@@ -4,6 +4,8 @@
 //! A file in the folder says why and since when it is set aside. A folder without that file may hold
 //! the only copy of its records, and is never removed for its age or for room.
 
+pub(crate) mod erasing;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -15,11 +17,15 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, Topic
 
 use crate::error::StorageError;
 use crate::files::{Folder, NamedFile};
+use crate::manifest::file::ManifestFile;
 use crate::names::{self, STRAY_DIRECTORY};
 use crate::{text_files, trash};
 
 /// The file that holds a [`StrayLabel`].
 const LABEL: &str = "set-aside";
+
+/// The file that holds [`Stray::erasure`].
+const ERASURE_NUMBER: &str = "last-erasure";
 
 /// Why a folder was set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +38,7 @@ pub enum StrayReason {
     Duplicate,
     /// The log was damaged or could not be opened, and was given up from these records on.
     Repaired,
-    /// Like [`StrayReason::Repaired`], in a topic that was erased. The copy may have missed an erasure, and stays
-    /// since the leader may lack its last records.
+    /// The copy may have missed an erasure, and stays because the partition may lack some of its records.
     Unerased,
     /// The partition has moved to other brokers.
     Reassigned,
@@ -99,6 +104,8 @@ pub struct Stray {
     pub topic_id: Option<TopicId>,
     /// `None` if the metadata does not know the partition, or an older release made the folder.
     pub label: Option<StrayLabel>,
+    /// The number of the last erasure that the records are known to have been through (ERASE-16).
+    pub erasure: Option<u32>,
 }
 
 /// The stray folders of one log directory.
@@ -133,7 +140,8 @@ impl StrayReason {
 
     /// Whether the partition lacks records of such a folder, or may lack them.
     pub fn is_loss(self) -> bool {
-        matches!(self, StrayReason::Cut | StrayReason::Diverged | StrayReason::Torn)
+        use StrayReason::{Cut, Diverged, Torn, Unerased};
+        matches!(self, Cut | Diverged | Torn | Unerased)
     }
 }
 
@@ -206,15 +214,30 @@ impl Stray {
     }
 
     /// Reads a folder; `None` if it has not the name of a stray. Waits for the disk.
-    fn read(disk: &Arc<dyn Disk>, path: PathBuf) -> Option<Stray> {
+    pub(crate) fn read(disk: &Arc<dyn Disk>, path: PathBuf) -> Option<Stray> {
         let name = path.file_name()?.to_str()?.strip_suffix(STRAY_DIRECTORY)?;
         let (topic, index) = names::parse_partition(name.rsplit_once('.')?.0)?;
-        let topic_id =
-            text_files::topic_of_folder(&Folder::new(disk.clone(), path.clone())).ok().flatten();
+        let folder = Folder::new(disk.clone(), path.clone());
+        let topic_id = text_files::topic_of_folder(&folder).ok().flatten();
         let label = text_files::read_identity(&**disk, &path.join(LABEL)).ok().flatten();
         let label = label.and_then(|text| StrayLabel::decode(&text));
-        Some(Stray { path, topic, index, topic_id, label })
+        Some(Stray { path, topic, index, topic_id, label, erasure: read_erasure_number(&folder) })
     }
+}
+
+/// Durably stores [`Stray::erasure`] in a folder.
+pub(crate) fn write_erasure_number(folder: &Folder, number: u32) -> Result<(), StorageError> {
+    folder.replace(ERASURE_NUMBER, text_files::with_checksum(&number.to_string()).into())
+}
+
+/// A whole log that was set aside has the number in its manifest, where 0 means none.
+fn read_erasure_number(folder: &Folder) -> Option<u32> {
+    let text = text_files::read_identity(&*folder.disk, &folder.path.join(ERASURE_NUMBER));
+    let text = text.ok().flatten().filter(|text| text_files::has_checksum(text));
+    let written = text.and_then(|text| text_files::verify_text(&text).ok()?.parse().ok());
+    let manifest = ManifestFile::read(folder).ok();
+    let of_log = manifest.and_then(|file| Some(file.stored()?.facts.erasure));
+    written.max(of_log.filter(|number| *number > 0))
 }
 
 impl Strays {
@@ -247,6 +270,24 @@ impl Strays {
         trash::remove(&**disk, &[(path.to_owned(), trash::Kind::Directory)])?;
         self.known.lock().remove(path);
         Ok(())
+    }
+
+    /// Deals with a folder that may have missed an erasure, whose keys are no longer known (ERASE-21). Returns
+    /// whether it stays, because the partition may lack its records. Waits for the disk.
+    pub(crate) fn settle_unerased(
+        &self,
+        disk: &Arc<dyn Disk>,
+        stray: &Stray,
+    ) -> Result<bool, StorageError> {
+        let Some(label) = stray.label.as_ref().filter(|_| stray.is_loss()) else {
+            return self.remove(disk, &stray.path).map(|()| false);
+        };
+        if label.reason != StrayReason::Unerased {
+            tracing::warn!(path = %stray.path.display(), "a directory that was set aside may have missed an erasure; it stays because the partition may lack its records, so save those that you need, and remove it");
+            let label = StrayLabel::new(StrayReason::Unerased, label.since, label.offsets.clone());
+            self.relabel(disk, stray.path.clone(), &label);
+        }
+        Ok(true)
     }
 
     /// Removes the oldest folder that may go for room; those with records that the partition lacks

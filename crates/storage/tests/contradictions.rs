@@ -516,10 +516,10 @@ fn committed_batches_behind_a_torn_one_are_set_aside() {
         let mut kept = save(&machine, path.to_str().unwrap());
         kept.retain(|(path, _)| path.ends_with(".log"));
         assert_eq!(Vec::from_iter(kept.into_iter().map(|(_, bytes)| bytes)), [torn]);
-        for (is_erased, left) in [(true, 1), (false, 0)] {
+        for (is_erased, reason) in [(true, "torn"), (false, "unerased")] {
             let topics = vec![(topic_id.unwrap(), topic("t"))];
-            machine.store.remove_copies(topics, move |_, _| is_erased).await.unwrap();
-            assert_eq!(machine.store.strays(2).0, left);
+            machine.store.remove_copies(topics, move |_, _, _| is_erased).await.unwrap();
+            assert_eq!(machine.store.strays(2).1[0].label.as_ref().unwrap().reason.name(), reason);
         }
     });
 }

@@ -19,7 +19,7 @@ use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::{erasure_digest, key_fingerprint};
 use millrace_storage::{
     ErasureRule, ErasureStage, Joined, Log, LogDirectory, LogSettings, Marker, MarkerSource,
-    StorageError, Store,
+    StorageError, Store, StrayReason,
 };
 
 use crate::support::*;
@@ -90,13 +90,45 @@ impl Machine {
         }
     }
 
-    fn order(&self, key: &[u8], end: i64) -> Arc<AtomicU64> {
+    fn rule(&self, key: &[u8], end: i64) -> ErasureRule {
         let id = self.log.id();
         let digests = [erasure_digest(ORDER, key)].into();
         let keys = ErasedKeys { digests, fingerprints: [key_fingerprint(id.topic.0, key)].into() };
         let end = ErasureEnd { epoch: LeaderEpoch(0), offset: Offset(end) };
-        let rule = ErasureRule { order: ORDER, number: 1, keys, end };
-        self.store.begin_erasure([(id, rule)], ErasureStage::Blocking)
+        ErasureRule { order: ORDER, number: 1, keys, end }
+    }
+
+    fn order(&self, key: &[u8], end: i64) -> Arc<AtomicU64> {
+        self.store.begin_erasure([(self.log.id(), self.rule(key, end))], ErasureStage::Blocking)
+    }
+
+    /// Moves all records into a folder that is set aside.
+    async fn set_aside(&self, reason: StrayReason) -> PathBuf {
+        let end = self.log.bounds().log_end;
+        let stray = self.log.set_aside(Offset::ZERO, end, reason).await.unwrap().unwrap();
+        self.log.truncate_to(Offset::ZERO).await.unwrap();
+        stray.path
+    }
+
+    /// The keys of the records in the segments of a folder, which must be intact.
+    fn keys_in(&self, folder: &Path) -> String {
+        let disk = self.sim.mount();
+        let mut keys = String::new();
+        for entry in disk.list(folder).unwrap().iter().filter(|entry| entry.name.ends_with(".log"))
+        {
+            let stored = read_file(&*disk, &folder.join(&entry.name), 1 << 20).unwrap();
+            let mut rest = &stored[..];
+            for batch in batches(&stored).map(Result::unwrap) {
+                batch.check().unwrap();
+                let bytes;
+                (bytes, rest) = rest.split_at(batch.header().unwrap().size);
+                let records = RecordSet::of_batch(bytes, 1 << 20).unwrap();
+                keys.extend(
+                    records.iter().map(|record| char::from(record.unwrap().key.unwrap()[0])),
+                );
+            }
+        }
+        keys
     }
 
     async fn stored(&self) -> Bytes {
@@ -287,7 +319,8 @@ async fn deleted_segments_and_folders_and_the_copy_of_a_move_go_too() {
 
     machine.order(KEY, 29);
     store.erase(&machine.log).await.unwrap();
-    while let Err(error) = store.remove_copies(vec![(id.topic, topic("t"))], |_, _| false).await {
+    while let Err(error) = store.remove_copies(vec![(id.topic, topic("t"))], |_, _, _| false).await
+    {
         assert!(matches!(error, StorageError::Busy), "{error}");
     }
     machine.expect_sound();
@@ -358,4 +391,73 @@ async fn no_key_index_keeps_the_hash_of_an_erased_key() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(indexes_with(KEY), 0);
     assert!(indexes_with(b"a") > 0, "the index is made anew");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_folder_that_is_set_aside_loses_only_the_erased_key_wherever_the_power_fails() {
+    let others = WRITTEN.replace([' ', 'x', 'X'], "");
+    for is_whole_log in [false, true] {
+        for changes in 0.. {
+            let machine = Machine::start(&SimDisk::new(changes)).await;
+            machine.plain(WRITTEN).await;
+            let id = machine.log.id();
+            if is_whole_log {
+                machine.store.rename_to_stray(id).await.unwrap();
+            } else {
+                machine.set_aside(StrayReason::Cut).await;
+            }
+            let topics = vec![(id.topic, topic("t"))];
+            let kept = machine.store.remove_copies(topics, |_, _, _| true).await.unwrap();
+            let [(_, folder)] = &kept[..] else { panic!("{kept:?}") };
+            // The log has been cut, so the order ends before the records of the folder.
+            let (rule, removed) = (machine.rule(KEY, 0), AtomicU64::new(0));
+            let crashes = machine.sim.crashes();
+            machine.sim.crash_after(changes);
+            let erased = machine.store.erase_stray(folder, rule.clone(), &removed).await;
+            let is_done = erased.is_ok() && machine.sim.crashes() == crashes;
+            machine.sim.crash();
+            let machine = Machine::start(&machine.sim).await;
+            if !is_done {
+                machine.store.erase_stray(folder, rule, &removed).await.unwrap();
+            }
+            assert_eq!(machine.keys_in(folder), others, "{changes}");
+            assert!(machine.leaks().iter().all(|path| !path.starts_with(folder)), "{changes}");
+            let strays = machine.store.strays(9).1;
+            let stray = strays.iter().find(|stray| stray.path == *folder).unwrap();
+            assert_eq!((stray.topic_id, stray.erasure), (Some(id.topic), Some(1)));
+            if is_done {
+                assert!(changes > 10, "{changes}");
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_folder_is_waited_for_only_if_it_may_be_the_only_copy() {
+    for reason in [StrayReason::Cut, StrayReason::Doubtful] {
+        let machine = Machine::start(&SimDisk::new(1)).await;
+        machine.plain("a x bx").await;
+        let folder = machine.set_aside(reason).await;
+        let disk = machine.sim.mount();
+        let segment = folder.join("00000000000000000000.log");
+        let stored = read_file(&*disk, &segment, 1 << 20).unwrap();
+        let second = batches(&stored).next().unwrap().unwrap().header().unwrap().size as u64;
+        // This changes the length of the second batch.
+        let file = disk.open(&segment, OpenMode::ReadWrite).unwrap();
+        file.write_at(&[Bytes::from_static(&[0x7f])], second + 9).unwrap();
+
+        let (rule, removed) = (machine.rule(KEY, 0), AtomicU64::new(0));
+        let erased = machine.store.erase_stray(&folder, rule.clone(), &removed).await;
+        if reason == StrayReason::Cut {
+            assert!(erased.unwrap_err().to_string().contains("remove the directory"));
+            assert_eq!(read_file(&*disk, &segment, 1 << 20).unwrap().len(), stored.len());
+            disk.remove_directory(&folder).unwrap();
+            machine.store.erase_stray(&folder, rule, &removed).await.unwrap();
+        } else {
+            erased.unwrap();
+            assert_eq!(machine.keys_in(&folder), "ab");
+            assert!(machine.leaks().iter().all(|path| !path.starts_with(&folder)));
+        }
+    }
 }

@@ -474,7 +474,7 @@ fn an_erasure_removes_the_journal_durably() {
             let machine = Machine::after(0, &[Small; 6]).await;
             assert_eq!(journal_of(&machine.sim).len(), 2);
             let topics = vec![(partition(1, 0).topic, topic("t"))];
-            machine.store.remove_copies(topics, |_, _| false).await.unwrap();
+            machine.store.remove_copies(topics, |_, _, _| false).await.unwrap();
             assert!(machine.survives_power_cut().await);
             journal_of(&machine.sim.synced_copy()).is_empty()
         })

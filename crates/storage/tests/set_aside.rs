@@ -242,8 +242,18 @@ fn a_deleted_topic_an_erasure_and_an_operator_remove_folders() {
         machine.store.remove_strays_of([id(0).topic].into()).await;
         assert!(is_gone());
 
-        cut(&log, Offset(21), StrayReason::Cut).await.unwrap();
-        machine.store.remove_copies(vec![(id(0).topic, topic("t"))], |_, _| false).await.unwrap();
+        // Of the folders that have missed an erasure, only a spare one goes.
+        cut(&log, Offset(24), StrayReason::Cut).await.unwrap();
+        cut(&log, Offset(21), StrayReason::Doubtful).await.unwrap();
+        machine
+            .store
+            .remove_copies(vec![(id(0).topic, topic("t"))], |_, _, _| false)
+            .await
+            .unwrap();
+        let [kept] = &strays(&machine)[..] else { panic!("{:?}", strays(&machine)) };
+        let label = kept.label.as_ref().unwrap();
+        assert_eq!((label.reason, label.offsets.start), (StrayReason::Unerased, Offset(24)));
+        machine.store.remove_stray(kept).await;
         assert!(is_gone());
 
         cut(&log, Offset(9), StrayReason::Cut).await.unwrap();

@@ -75,12 +75,106 @@ fn a_slip_in_the_options_erases_nothing_else() {
     node.check(
         &format!("{erase} 'a.*' --key k --key other"),
         0,
-        &["a-b #1 0 1 0..0", "complete: 1 copies"],
+        &[
+            "a-b #1 0 1 0..0",
+            "Found 1 record in a-b.",
+            "No match in these topics: a.b.",
+            "complete: 1 copies",
+        ],
     );
 }
 
+#[test]
+fn keys_come_from_files_and_prefixes_and_those_without_a_match_are_listed() {
+    let node = Node::start("");
+    for topic in ["t", "other"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+    }
+    produce(
+        &node,
+        "t",
+        "a:1\\nb:2\\nc:3\\nclass-7/ann:4\\nclass-7/bob:5\\nclass-70/eve:6\\n20500:7\\n",
+    );
+    let erase = format!("millrace erase {AT} --yes --topic 't|other'");
+    for (options, words) in [
+        (r#"--key a --key "$(printf 'b\r')""#, "key #2 ends with a carriage return"),
+        (r#"--key "$(printf '\357\273\277a')""#, "key #1 begins with a byte-order mark"),
+        ("--key-prefix ''", "Key #1 is empty"),
+        ("--key a --key-file absent", "Cannot read the key file absent"),
+        ("--key-file unmarked", "UTF-16 without a byte-order mark"),
+    ] {
+        let line = format!(r"printf 'a\000\n\000' >unmarked; {erase} {options}");
+        assert!(!node.check(&line, 1, &[words]).contains("Started"));
+    }
+    node.check(&format!("{erase} --key-file /dev/null"), 0, &["has no keys"]);
+
+    node.expect(
+        r"printf '\357\273\277a\r\n\r\nx\r\ny\r\n' >keys; printf '\377\376b\000\r\000\n\000' >wide",
+    );
+    let from_files = format!("{erase} --key-file keys --key-file wide");
+    let words = [
+        "t keys:1 0 1 0..0 t wide:1 0 1 1..1 Found 2 records in t.",
+        "No match in these topics: other. No match for these keys: keys:3-4.",
+        "complete: 2 copies",
+    ];
+    node.check(&from_files, 0, &words);
+    let words = [r#"{"unmatchedTopics":["other","t"]}"#, r#"{"unmatchedKeys":["keys:1","keys:3","#];
+    node.check(&format!("{from_files} -o json"), 0, &words);
+
+    let by_prefix = format!("{erase} --key-prefix class-7/");
+    node.check(&by_prefix, 0, &["t #1 0 2 3..4", "complete: 2 copies"]);
+    node.check(&by_prefix, 0, &["No match for these keys: #1.", "Nothing matched."]);
+
+    // These keys need several orders.
+    let many = format!("seq 20500 | millrace erase {AT} --yes --topic t --key-file /dev/stdin");
+    let said = node.check(&many, 0, &["/dev/stdin:1-20499.", "complete: 1 copies"]);
+    assert_eq!(said.matches("is complete").count(), 3);
+    node.check(&format!("millrace consume {AT} t --from-beginning --max-messages 2"), 0, &["3 6"]);
+}
+
+#[test]
+fn a_place_that_cannot_be_searched_fails_the_erasure() {
+    let node = Node::start(&format!(
+        "{}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         allow.everyone.if.no.acl.found=true\n",
+        super::queues::ALONE
+    ));
+    let may_only_delete = |topic: &str| {
+        node.expect(&format!(
+            "millrace acls {AT} --add --allow-principal User:ANONYMOUS --operation Delete \
+             --operation DescribeConfigs --topic {topic}"
+        ));
+        wait::until("the ACL to apply", MINUTE, || {
+            let said = node.run(&format!("millrace get {AT} --topic {topic} --key k"));
+            if said.status == Some(2) { Ok(()) } else { Err(said.errors) }
+        });
+    };
+    for topic in ["plain", "numbers", "dlq.unused"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+        produce(&node, topic, "2:1\\n");
+    }
+    node.expect(&format!(
+        r#"echo '"long"' >key.avsc; millrace schemas {AT} register numbers-key key.avsc"#
+    ));
+    ["plain", "numbers", "dlq.unused"].into_iter().for_each(may_only_delete);
+    let erase = format!("millrace erase {AT} --yes --topic");
+    for options in ["numbers --key 2", "plain --key-prefix 2"] {
+        node.check(&format!("{erase} {options}"), 1, &["Nothing was erased", "Read permission"]);
+    }
+    for options in ["plain --key 2", "numbers --key-hex 32"] {
+        node.check(&format!("{erase} {options}"), 0, &["complete: 1 copies"]);
+    }
+
+    node.expect(&format!("millrace queue create {AT} jobs --partitions 1"));
+    produce(&node, "jobs", "k:1\\n");
+    may_only_delete("dlq.jobs");
+    let words = ["complete: 1 copies", "cannot search dlq.jobs for dead letters"];
+    node.check(&format!("{erase} jobs --key k"), 1, &words);
+    node.check(&format!("{erase} jobs --key k --accept-incomplete"), 0, &words[1..]);
+}
+
 #[tokio::test]
-async fn records_behind_an_open_transaction_are_announced_and_get_a_tombstone() {
+async fn records_behind_an_open_transaction_are_found_and_get_a_tombstone() {
     let node = Node::start(
         "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
          transaction.state.log.num.partitions=1\n",
@@ -96,8 +190,7 @@ async fn records_behind_an_open_transaction_are_announced_and_get_a_tombstone() 
     produce(&node, "t", "student-17:a-secret\n");
 
     let erase = format!("millrace erase {AT} --topic t --key student-17 --key absent");
-    let warning = "t-0 has an open transaction. Records from offset 1 on are not shown";
-    node.check(&format!("echo n | {erase}"), 1, &[warning, "Found 0 records"]);
+    node.check(&format!("echo n | {erase}"), 1, &["t #1 0 1 2..2", "No match for these keys: #2."]);
     let printed =
         node.check(&format!("{erase} --yes --tombstone --wait 0"), 0, &["Wrote 1 tombstone."]);
     open.commit_transaction().await.unwrap();
@@ -206,6 +299,20 @@ fn it_shows_asks_erases_and_keeps_all_other_offsets() {
     ] {
         node.check(&format!("millrace erase {AT} {options}"), 1, &[words]);
     }
+}
+
+#[test]
+fn an_erasure_with_more_orders_than_may_be_open_gives_them_in_turn() {
+    let node = Node::start("");
+    let topics = Vec::from_iter((0..20).map(|number| format!("t{number}")));
+    // Each topic has another key with the prefix, and so gets its own order.
+    for topic in &topics {
+        produce(&node, topic, &format!("student-17/{topic}:a-secret\\n"));
+    }
+    let erase = format!("millrace erase {AT} --yes --topic 't.*' --key-prefix student-17/");
+    let said = node.check(&erase, 0, &["Found 20 records"]);
+    assert_eq!(said.matches("is complete: 1 copies").count(), 20);
+    assert_eq!(leaks(&node), "");
 }
 
 #[test]

@@ -24,6 +24,32 @@ fn produce(node: &Node, topic: &str, lines: &str) {
     check(node, &line, 0, &[]);
 }
 
+/// Writes a record for each key. A key comes with the id of its schema if that belongs into a header.
+async fn send(node: &Node, topic: &str, keys: &[(&[u8], Option<u8>)]) {
+    let server = format!("127.0.0.1:{}", node.client_port);
+    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+    let producer = Producer::new(&cluster, ProducerOptions::default());
+    for (key, id) in keys {
+        let header = |id| ("__key_schema_id".to_owned(), Some(Bytes::from(vec![0, 0, 0, 0, id])));
+        let (key, headers) = (Some(Bytes::copy_from_slice(key)), Vec::from_iter(id.map(header)));
+        let record = ProducerRecord { key, value: Some("v".into()), headers, ..Default::default() };
+        producer.send_and_wait(topic, record).await.unwrap();
+    }
+}
+
+/// The offsets of the first `count` records of a topic.
+fn offsets(node: &Node, topic: &str, count: usize) -> String {
+    let line = format!(
+        "millrace consume {topic} --from-beginning --max-messages {count} --property \
+         print.offset=true --property print.value=false 2>/dev/null"
+    );
+    check(node, &line, 0, &[]).replace("Offset:", "")
+}
+
+fn record_schema(fields: &str) -> String {
+    format!(r#"{{"type":"record","name":"Key","fields":[{{"name":"id","type":"int"}}{fields}]}}"#)
+}
+
 fn http_get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let head = "host: localhost\r\nx-millrace-console: 1\r\nconnection: close";
@@ -60,7 +86,7 @@ fn a_key_is_found_and_erased_in_each_version_and_as_text() {
     }
 
     let erase = "millrace erase --topic users --key ann --yes";
-    check(&node, erase, 0, &["users #1 0 1 3..3", "Found 3 records", "complete: 3 copies"]);
+    check(&node, erase, 0, &["users #1 0 3 0..3", "Found 3 records", "complete: 3 copies"]);
     check(&node, erase, 0, &["Nothing matched."]);
     check(&node, "millrace get --topic users --key ann", 1, &["no record with this key"]);
     assert_eq!(check(&node, "millrace get --topic users --key bob", 0, &[]), "kept");
@@ -81,30 +107,130 @@ fn an_erasure_fails_if_its_key_fits_no_schema_and_matches_no_record() {
     let advice = ["matches no schema version of the subject orders-key", "--key-hex"];
     let said = check(&node, "millrace erase --topic orders --key 7 --yes", 1, &advice);
     assert!(!said.contains("Started"), "{said}");
-    check(&node, "millrace erase --topic orders --key 7 --yes --no-search", 1, &advice);
+    check(
+        &node,
+        "millrace erase --topic orders --key 7 --yes --no-search",
+        1,
+        &["Leave out --no-search"],
+    );
+    check(&node, "millrace erase --topic orders --key-hex 07 --yes --no-search", 0, &[]);
     check(&node, "millrace get --topic orders --key 7", 1, &["matches no schema of"]);
     check(&node, "millrace erase --topic plain --key 7 --yes", 0, &["Nothing matched."]);
     check(&node, "millrace erase --topic orders --key-hex 07 --yes", 0, &["Nothing matched."]);
     let both = r#"millrace erase --topic 'orders|plain' --key '{"id": 7}' --yes"#;
-    check(&node, both, 0, &["Found 1 record in orders", "complete: 1 copies"]);
+    check(&node, both, 0, &["Found 1 record in orders.", "complete: 1 copies"]);
+
+    // The next version renames the field, and adds one.
+    check(&node, line, 0, &[]);
+    register(
+        &node,
+        "orders-key",
+        "key.proto",
+        &proto.replace("id = 1;", "order = 1; string shop = 2;"),
+    );
+    let erase = |key| format!("millrace erase --topic orders --key '{key}' --yes");
+    check(&node, &erase(r#"{"order":7,"shop":"a"}"#), 0, &["Nothing matched."]);
+    check(&node, &erase(r#"{"order":7,"shop":""}"#), 0, &["complete: 1 copies"]);
 }
 
 #[test]
-fn an_erasure_names_the_versions_that_its_key_does_not_fit() {
+fn a_key_is_compared_by_its_value_in_every_version() {
     let node = Node::start("");
     check(&node, "millrace topics create users --partitions 1", 0, &[]);
     let region = r#",{"name":"region","type":"string","default":"eu"}"#;
     for more in ["", region] {
-        let fields = format!(r#"[{{"name":"id","type":"int"}}{more}]"#);
-        let schema = format!(r#"{{"type":"record","name":"Key","fields":{fields}}}"#);
-        register(&node, "users-key", "key.avsc", &schema);
-        produce(&node, "users", r#"{"id":17}\tx\n"#);
+        register(&node, "users-key", "key.avsc", &record_schema(more));
+        produce(&node, "users", r#"{"id":17}\tx\n{"id":18}\tx\n"#);
     }
+    produce(&node, "users", r#"{"id":17,"region":"us"}\tx\n{"id":18,"region":"us"}\tx\n"#);
+    let get = r#"millrace get --topic users --key '{"id":17,"region":"eu"}' --all"#;
+    check(&node, get, 0, &["offset 0", "offset 2"]);
     let erase = |key| format!("millrace erase --topic users --key '{key}' --yes");
-    let warning = "matches no record that was written with them: 1.";
-    check(&node, &erase(r#"{"id":17,"region":"eu"}"#), 0, &[warning, "Found 1 record"]);
-    let said = check(&node, &erase(r#"{"id":17}"#), 0, &["Found 1 record"]);
-    assert!(!said.contains("WARN"), "{said}");
+    check(&node, &erase(r#"{"region":"eu","id":17}"#), 0, &["complete: 2 copies"]);
+    check(&node, &erase(r#"{"id":18,"region":"us"}"#), 0, &["complete: 1 copies"]);
+    assert_eq!(offsets(&node, "users", 3), "1 3 4");
+    check(&node, "millrace erase --topic users --key-prefix '{' --yes", 1, &["are not strings"]);
+
+    // Without a default, nothing tells whether the older records have the same key.
+    check(&node, "millrace schemas level users-key --set NONE", 0, &[]);
+    register(&node, "users-key", "key.avsc", &record_schema(r#",{"name":"shop","type":"int"}"#));
+    produce(&node, "users", r#"{"id":18,"shop":1}\tx\n{"id":19,"shop":1}\tx\n"#);
+    let words =
+        ["complete: 1 copies", "2 record(s), the first at offset 1 of users-0, agree with key #1"];
+    check(&node, &erase(r#"{"id":18,"shop":1}"#), 1, &words);
+    check(&node, &erase(r#"{"id":19,"shop":1}"#), 0, &["complete: 1 copies"]);
+    let both = erase(r#"{"id":18,"shop":1}"#) + r#" --key '{"id":18}'"#;
+    check(&node, &both, 0, &["complete: 2 copies"]);
+    assert_eq!(offsets(&node, "users", 1), "4");
+}
+
+#[tokio::test]
+async fn json_keys_match_in_any_spelling_and_an_undecodable_key_fails_the_erasure() {
+    let node = Node::start(super::queues::ALONE);
+    check(&node, "millrace queue create jobs --partitions 1", 0, &[]);
+    let line = r#"echo '{"type":"object"}' >key.json; millrace schemas register jobs-key key.json --type json"#;
+    check(&node, line, 0, &[]);
+    let keys: [(&[u8], _); 5] = [
+        (b"\0\0\0\0\x01{\"a\":1,\"b\":\"x\"}", None),
+        (b"\0\0\0\0\x01{\"a\":1}", None),
+        (b"\0\0\0\0\x01{ \"b\" : \"\\u0078\", \"a\" : 1.0 }", None),
+        (b"{\"b\":\"x\",\"a\":1}", Some(1)),
+        (b"\0\0\0\0\x01{\"a\":1,\"b\":\"y\"}", None),
+    ];
+    send(&node, "jobs", &keys).await;
+    let reject = "millrace console-share-consumer jobs --group jobs --max-messages 5 --reject";
+    check(&node, reject, 0, &[]);
+    offsets(&node, "dlq.jobs", 5);
+    let erase = r#"millrace erase --topic jobs --key '{"a":1,"b":"x"}' --yes"#;
+    check(&node, erase, 0, &["Found 3 records", "Found 3 dead letter(s)"]);
+    for topic in ["jobs", "dlq.jobs"] {
+        assert_eq!(offsets(&node, topic, 2), "1 4");
+    }
+
+    send(&node, "jobs", &[keys[0], (b"\0\0\0\0\x09{}", None)]).await;
+    check(&node, erase, 1, &["complete: 1 copies", "offset 6 of jobs-0, cannot be decoded"]);
+    check(&node, &format!("{erase} --accept-incomplete"), 0, &["cannot be decoded"]);
+    check(
+        &node,
+        "millrace erase --topic jobs --key-hex 00000000097b7d --yes",
+        0,
+        &["complete: 1 copies"],
+    );
+    check(&node, erase, 0, &["Nothing matched."]);
+}
+
+#[tokio::test]
+async fn a_key_is_decoded_with_a_schema_of_any_subject() {
+    let node = Node::start("");
+    register(&node, "school.Name", "key.avsc", r#""string""#);
+    register(&node, "school.Number", "key.avsc", r#""long""#);
+    for topic in ["names", "numbers", "old"] {
+        check(&node, &format!("millrace topics create {topic} --partitions 1"), 0, &[]);
+    }
+    let names: [&[u8]; 3] = [b"\0\0\0\0\x01\x0a7/ann", b"\0\0\0\0\x01\x0a8/bob", b"7/eve"];
+    send(&node, "names", &names.map(|key| (key, None))).await;
+    check(&node, "millrace erase --topic names --key-prefix 7/ --yes", 0, &["complete: 2 copies"]);
+    assert_eq!(offsets(&node, "names", 1), "1");
+
+    // Avro writes the number 2 as the byte 4, and the number 25 as the text 2.
+    let numbers: [(&[u8], _); 2] = [(b"\x04", Some(2)), (b"2", Some(2))];
+    send(&node, "numbers", &numbers).await;
+    check(&node, "millrace erase --topic numbers --key 2 --yes --no-search", 1, &["have a schema"]);
+    // In this topic, the last records show no schema.
+    send(&node, "old", &numbers).await;
+    check(
+        &node,
+        r"seq 100 120 | sed 's/$/\tv/' | millrace produce old --property parse.key=true",
+        0,
+        &[],
+    );
+    for topic in ["numbers", "old"] {
+        let erase = format!("millrace erase --topic {topic} --key 2 --yes --tombstone");
+        check(&node, &erase, 0, &["complete: 1 copies", "Wrote 1 tombstone"]);
+        assert_eq!(offsets(&node, topic, 1), "1");
+    }
+    let consume = "millrace consume numbers --from-beginning --max-messages 2 --decode --property print.key=true";
+    check(&node, consume, 0, &["25 v 2 null"]);
 }
 
 #[tokio::test]
@@ -112,18 +238,8 @@ async fn bytes_without_an_id_are_the_key_only_beside_a_header_that_has_it() {
     let node = Node::start("");
     check(&node, "millrace topics create numbers --partitions 1", 0, &[]);
     register(&node, "numbers-key", "key.avsc", r#""long""#);
-    let server = format!("127.0.0.1:{}", node.client_port);
-    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
-    let producer = Producer::new(&cluster, ProducerOptions::default());
-    let header = ("__key_schema_id".to_owned(), Some(Bytes::from_static(&[0, 0, 0, 0, 1])));
     // Avro writes the numbers 24, 25 and 26 as the texts 0, 2 and 4.
-    let with_header = |key| (key, vec![header.clone()]);
-    let plain = |key| (key, Vec::new());
-    for (key, headers) in [with_header("0"), plain("2"), with_header("4"), plain("4")] {
-        let key = Some(Bytes::from(key));
-        let record = ProducerRecord { key, value: Some("v".into()), headers, ..Default::default() };
-        producer.send_and_wait("numbers", record).await.unwrap();
-    }
+    send(&node, "numbers", &[(b"0", Some(1)), (b"2", None), (b"4", Some(1)), (b"4", None)]).await;
     check(&node, "millrace get --topic numbers --key 24", 0, &["v"]);
     check(&node, "millrace get --topic numbers --key 25", 1, &[]);
     check(&node, "millrace get --topic numbers --key 0", 1, &[]);
@@ -135,4 +251,10 @@ async fn bytes_without_an_id_are_the_key_only_beside_a_header_that_has_it() {
     let erase = "millrace erase --topic numbers --key 24 --key 25 --yes";
     check(&node, erase, 0, &["Found 1 record", "complete: 1 copies"]);
     check(&node, "millrace get --topic numbers --key 2", 0, &["v"]);
+    check(
+        &node,
+        "millrace erase --topic numbers --key 4 --key 26 --yes",
+        0,
+        &["complete: 2 copies"],
+    );
 }

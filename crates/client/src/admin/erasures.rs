@@ -102,19 +102,30 @@ impl ClusterClient {
         topics: &[String],
         keys: &[Bytes],
     ) -> Result<ErasurePlan, ClientError> {
-        self.version_of::<EraseKeysRequest>().await?;
-        let id = self.host().random.uuid();
-        let keys = set_of(keys);
         let mut planned = Vec::new();
         for name in topics {
-            let policy = RetryPolicy { refresh: Refresh::Topic(name), ..self.retry_policy(name) };
-            let mut topic = self.retry_with(&policy, || self.log_ends(name)).await?;
+            planned.push(self.erasure_ends(name).await?);
+        }
+        Ok(self.plan_erasure_up_to(planned, keys))
+    }
+
+    /// Reads where the partitions of a topic end, for a caller that then searches up to there for the keys to erase.
+    pub async fn erasure_ends(&self, name: &str) -> Result<PlannedTopic, ClientError> {
+        self.version_of::<EraseKeysRequest>().await?;
+        let policy = RetryPolicy { refresh: Refresh::Topic(name), ..self.retry_policy(name) };
+        self.retry_with(&policy, || self.log_ends(name)).await
+    }
+
+    /// Hashes the keys for an erasure up to the [ends](ClusterClient::erasure_ends) of these topics.
+    pub fn plan_erasure_up_to(&self, mut topics: Vec<PlannedTopic>, keys: &[Bytes]) -> ErasurePlan {
+        let id = self.host().random.uuid();
+        let keys = set_of(keys);
+        for topic in &mut topics {
             let fingerprints = keys.iter().map(|key| key_fingerprint(topic.id.0, key));
             topic.fingerprints = fingerprints.map(u64::cast_signed).collect();
-            planned.push(topic);
         }
         let digests = keys.iter().map(|key| Uuid(erasure_digest(id, key).to_be_bytes())).collect();
-        Ok(ErasurePlan { id, topics: planned, digests })
+        ErasurePlan { id, topics, digests }
     }
 
     /// Orders an erasure, and returns when the order is stored. It may be repeated after any error.

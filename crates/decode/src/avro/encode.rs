@@ -38,6 +38,15 @@ pub fn encode<'a>(
     encoder.ambiguity.map_or(Ok(()), |ambiguity| Err(ambiguity.into()))
 }
 
+/// The bytes of a field's default, if it has one that fits its type.
+pub(super) fn encode_default(schema: &Schema, field: &Field) -> Option<Vec<u8>> {
+    let json = schema.json(field.default?);
+    let steps = &mut Steps::to_encode(json.raw().len());
+    let mut bytes = Vec::new();
+    Encoder::new(schema, None, steps, &mut bytes).value(field.id, json, 0).ok()?;
+    Some(bytes)
+}
+
 struct Encoder<'a, 'b> {
     schema: &'a Schema,
     /// `None` within a default, which has the standard notation but never names a branch.

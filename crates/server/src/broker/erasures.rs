@@ -113,7 +113,7 @@ impl Erasures {
     }
 }
 
-/// Has the store distrust the logs that have missed an order, and removes what was cut from them (ERASE-17).
+/// Has the store distrust the logs that have missed an order, and what was cut from them (ERASE-17).
 /// This runs once, after [`Erasures::begin`] and before the first replica starts.
 pub(super) async fn settle_unerased_logs(node: &Node) {
     let store = &node.broker().store;
@@ -125,7 +125,7 @@ pub(super) async fn settle_unerased_logs(node: &Node) {
             "this replica has missed an erasure, so it is copied again from another replica; if it is the last copy, it stays, and you must erase the keys again"
         );
     }
-    store.remove_cuts_of(unerased).await;
+    store.settle_unerased_cuts(unerased).await;
 }
 
 fn rule(order: &Erasure, topic: &ErasedTopic, end: ErasureEnd) -> ErasureRule {

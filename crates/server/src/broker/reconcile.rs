@@ -169,7 +169,7 @@ impl Reconciler {
         let placement = Arc::new(placement);
         let comparison = Comparison { broker, delta, placement: &placement };
         let outdated = comparison.given_back();
-        self.remove_unerased_cuts(&placement.image, &outdated);
+        self.settle_unerased_cuts(&placement.image, &outdated);
         broker.replicas.update(view.clone(), Vec::new(), outdated);
         if placement.image.has_snapshot_tags() {
             broker.store.enable_snapshot_tags();
@@ -192,12 +192,12 @@ impl Reconciler {
     }
 
     /// Outdated logs may have missed an erasure, and so may what was cut from them (ERASE-15).
-    fn remove_unerased_cuts(&self, image: &Image, outdated: &[PartitionId]) {
+    fn settle_unerased_cuts(&self, image: &Image, outdated: &[PartitionId]) {
         let is_erased = |id: &PartitionId| image.erased_topics().any(|topic| topic == id.topic);
         let ids = set_of(outdated.iter().copied().filter(is_erased));
         if !ids.is_empty() {
             let store = self.node.broker().store.clone();
-            self.node.host.tasks.spawn(async move { store.remove_cuts_of(ids).await });
+            self.node.host.tasks.spawn(async move { store.settle_unerased_cuts(ids).await });
         }
     }
 

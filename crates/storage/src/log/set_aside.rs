@@ -89,6 +89,10 @@ impl Log {
     ) -> Result<Option<Stray>, StorageError> {
         directory.check_online()?;
         self.check_changeable(&self.state())?;
+        // The number is read first, so that it cannot be that of an erasure which these parts have not been through.
+        let erasure = Some(self.state().facts.erasure).filter(|number| *number > 0);
+        // A damaged log may have files from before its manifest.
+        let erasure = erasure.filter(|_| self.damaged_from().is_none());
         let parts = self.parts_from(from)?;
         let bounds = self.bounds();
         let first = parts.first().map(|part| part.base.max(bounds.log_start));
@@ -100,7 +104,7 @@ impl Log {
         });
         let label = StrayLabel { reason, since, offsets: first..bounds.log_end, former };
         let is_deleted = || self.state().mode == LogMode::Deleted;
-        StrayCopy { name: self.name(), id: self.id, parts, label }
+        StrayCopy { name: self.name(), id: self.id, parts, label, erasure }
             .make(directory, is_deleted)
             .map(Some)
     }

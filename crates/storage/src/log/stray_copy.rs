@@ -17,7 +17,7 @@ use crate::names::{
     self, DELETED_DIRECTORY, FileKind, LogName, PARTITION_METADATA, STRAY_DIRECTORY,
 };
 use crate::segment_files::SegmentFiles;
-use crate::strays::{Stray, StrayLabel, StrayReason};
+use crate::strays::{Stray, StrayLabel, StrayReason, write_erasure_number};
 use crate::text_files;
 
 /// What a new folder is to hold.
@@ -26,6 +26,8 @@ pub(crate) struct StrayCopy {
     pub(crate) id: PartitionId,
     pub(crate) parts: Vec<StraySegment>,
     pub(crate) label: StrayLabel,
+    /// See [`Stray::erasure`].
+    pub(crate) erasure: Option<u32>,
 }
 
 /// The bytes of one segment that are set aside.
@@ -60,7 +62,8 @@ impl StrayCopy {
         directory.sync_names()?;
         let (topic, index) = self.name.clone();
         let topic_id = Some(self.id.topic);
-        let stray = Stray { path, topic, index, topic_id, label: Some(self.label.clone()) };
+        let label = Some(self.label.clone());
+        let stray = Stray { path, topic, index, topic_id, label, erasure: self.erasure };
         directory.strays.known.lock().insert(stray.path.clone(), stray.clone());
         Ok(stray)
     }
@@ -71,6 +74,9 @@ impl StrayCopy {
         let identity = text_files::encode_partition_metadata(self.id.topic);
         folder.write(PARTITION_METADATA, identity.into())?.sync()?;
         self.label.write(folder)?.sync()?;
+        if let Some(number) = self.erasure {
+            write_erasure_number(folder, number)?;
+        }
         for (place, part) in self.parts.iter().enumerate() {
             let name = names::file(part.base, FileKind::Log);
             if place > 0 && part.files.link(&folder.path.join(&name))? {

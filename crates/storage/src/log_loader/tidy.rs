@@ -139,7 +139,7 @@ impl LogLoader<'_> {
         let end = parts.iter().map(|part| part.base).fold(former_end.max(survey.end), Offset::max);
         let now = self.params.directory.context.host.clock.wall();
         let label = StrayLabel::new(reason, now, survey.end..end);
-        let copy = StrayCopy { name: self.name.clone(), id: self.id, parts, label };
+        let copy = StrayCopy { name: self.name.clone(), id: self.id, parts, label, erasure: None };
         let made = self.make_with_room(&copy);
         for part in &copy.parts {
             part.files.retire();

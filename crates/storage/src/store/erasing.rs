@@ -1,8 +1,9 @@
 //! What the owner of a store calls to erase keys. `crates/ERASURE.md` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_model::{DirectoryId, Offset, PartitionId, Planted, TopicId, TopicName, Uuid};
 
@@ -18,6 +19,7 @@ use crate::verdict;
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
 use crate::strays::Stray;
+use crate::strays::erasing::StrayErasure;
 use crate::text_files;
 
 impl Store {
@@ -97,33 +99,89 @@ impl Store {
         erased
     }
 
-    /// Removes the deleted and the stray folders of these topics from all working directories, and empties the
-    /// journals, durably.
+    /// Removes the deleted folders of these topics from all working directories, and empties the journals, durably.
     ///
-    /// A stray folder stays if the caller `keeps` it in its directory.
+    /// A stray folder is removed too, unless it `is_up_to_date` with the complete erasures, or the partition may lack
+    /// its records. Returns the stray folders that stay, each with its topic.
     ///
     /// # Errors
     /// [`StorageError::Busy`] while a cancelled move still has its folder.
     pub async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        keeps: impl Fn(&Stray, DirectoryId) -> bool + Send + 'static,
-    ) -> Result<(), StorageError> {
+        is_up_to_date: impl Fn(TopicId, &Stray, DirectoryId) -> bool + Send + 'static,
+    ) -> Result<Vec<(TopicId, PathBuf)>, StorageError> {
         if Planted::ErasureKeepsLeftovers.is_here() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let removing = self.0.blocking(move |store| {
-            store.working_directories().try_for_each(|directory| {
-                store.remove_copies_in(directory, &topics, &keeps)?;
+            let mut kept = Vec::new();
+            for directory in store.working_directories() {
+                kept.extend(store.remove_copies_in(directory, &topics, &is_up_to_date)?);
                 let mut emptied = Ok(());
                 if !Planted::ErasureKeepsJournal.is_here() {
                     emptied = directory.journal.empty(&**directory);
                 }
                 let synced = emptied.and_then(|()| directory.sync_names());
-                synced.inspect_err(|error| directory.fail_if_broken(error))
-            })
+                synced.inspect_err(|error| directory.fail_if_broken(error))?;
+            }
+            Ok(kept)
         });
         removing.await
+    }
+
+    /// Durably removes the keys of an order from a stray folder, and adds the number of their records to `removed`.
+    /// A folder that no longer exists is done.
+    ///
+    /// # Errors
+    /// If the disk lacks space, or if a segment is damaged and may be the only copy. The caller tries again.
+    pub async fn erase_stray(
+        &self,
+        path: &Path,
+        rule: ErasureRule,
+        removed: &AtomicU64,
+    ) -> Result<(), StorageError> {
+        let erased = self.erase_segments(path.to_owned(), rule, removed).await;
+        let path = path.to_owned();
+        let concluding = self.0.blocking(move |store| {
+            let disk = &store.context.host.disk;
+            let is_parent = |directory: &&Arc<Directory>| path.parent() == Some(&directory.path);
+            // No order waits for a directory that has failed, unless it has a replica.
+            let Some(directory) = store.working_directories().find(is_parent) else {
+                return Ok(());
+            };
+            if !disk.exists(&path) {
+                return directory.sync_names();
+            }
+            directory.strays.add(disk, path);
+            erased
+        });
+        concluding.await
+    }
+
+    async fn erase_segments(
+        &self,
+        path: PathBuf,
+        rule: ErasureRule,
+        removed: &AtomicU64,
+    ) -> Result<(), StorageError> {
+        let beginning = self.0.blocking(move |store| {
+            let stray = Stray::read(&store.context.host.disk, path.clone());
+            let stray = stray.ok_or(StorageError::Deleted)?;
+            let erasure = StrayErasure::new(store.context.folder(path), stray, &rule);
+            erasure.begin().map(|bases| (Arc::new(erasure), bases))
+        });
+        let (erasure, bases) = beginning.await?;
+        let mut outcome = Ok(());
+        for base in bases {
+            let erasure = erasure.clone();
+            match self.0.blocking(move |_| erasure.erase_segment(base)).await {
+                Ok(count) => _ = removed.fetch_add(count, Ordering::Relaxed),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome?;
+        self.0.blocking(move |_| erasure.finish()).await
     }
 }
 
@@ -155,9 +213,10 @@ impl StoreInner {
         &self,
         directory: &Directory,
         topics: &[(TopicId, TopicName)],
-        keeps: &impl Fn(&Stray, DirectoryId) -> bool,
-    ) -> Result<(), StorageError> {
+        is_up_to_date: &impl Fn(TopicId, &Stray, DirectoryId) -> bool,
+    ) -> Result<Vec<(TopicId, PathBuf)>, StorageError> {
         let disk = &self.context.host.disk;
+        let mut kept = Vec::new();
         let _naming = directory.strays.naming.lock();
         for entry in disk.list(&directory.path).doing("listing", &directory.path)? {
             let Some(is_of) = names::retired_topic(&entry.name) else { continue };
@@ -172,20 +231,24 @@ impl StoreInner {
                 }
                 return Err(StorageError::Busy);
             }
-            let stray = directory.strays.known.lock().get(&path).cloned();
-            if stray.is_some_and(|stray| keeps(&stray, directory.id)) {
-                continue;
-            }
             let id = text_files::topic_of_folder(&self.context.folder(&path)).ok().flatten();
             // The folder may be that of a former topic of the same name.
-            if id.is_none_or(|id| topics.iter().any(|(erased, _)| *erased == id)) {
-                directory.strays.remove(disk, &path)?;
-                if disk.exists(&path) {
-                    return Err(StorageError::Busy);
-                }
+            let is_own = |(erased, name): &&(TopicId, TopicName)| {
+                id.map_or_else(|| is_of(name), |id| id == *erased)
+            };
+            let Some((topic, _)) = topics.iter().find(is_own) else { continue };
+            let stays = match Stray::read(disk, path.clone()) {
+                Some(stray) if is_up_to_date(*topic, &stray, directory.id) => true,
+                Some(stray) => directory.strays.settle_unerased(disk, &stray)?,
+                None => directory.strays.remove(disk, &path).map(|()| false)?,
+            };
+            if stays {
+                kept.push((*topic, path));
+            } else if disk.exists(&path) {
+                return Err(StorageError::Busy);
             }
         }
-        Ok(())
+        Ok(kept)
     }
 }
 

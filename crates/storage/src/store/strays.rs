@@ -84,10 +84,17 @@ impl Store {
         self.with_strays(|stray| stray.path == spare.path, remove).await;
     }
 
-    /// Removes what was cut from the logs of these partitions.
-    pub async fn remove_cuts_of(&self, ids: BTreeSet<PartitionId>) {
+    /// Deals with what was cut from the logs of these partitions, which may have missed an erasure (ERASE-21).
+    pub async fn settle_unerased_cuts(&self, ids: BTreeSet<PartitionId>) {
         let is_cut = |stray: &Stray| stray.cut_from().is_some_and(|id| ids.contains(&id));
-        self.with_strays(is_cut, remove).await;
+        let settle = |directory: &Directory, path: PathBuf| {
+            let stray = directory.strays.known.lock().get(&path).cloned();
+            if let Some(stray) = stray {
+                let disk = &directory.context.host.disk;
+                report(directory, directory.strays.settle_unerased(disk, &stray).map(drop));
+            }
+        };
+        self.with_strays(is_cut, settle).await;
     }
 
     /// Calls `change` for each wanted folder, on a thread that may wait for the disk.

@@ -1,37 +1,39 @@
 //! `millrace erase`: shows the records of some keys, asks, orders their erasure, and waits for it.
 //!
-//! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
+//! No output repeats a key, since it may end in a log. Keys are named by their place among the options, or by their line in a file.
 
+mod judge;
 mod keys;
 mod letters;
+mod orders;
+mod read;
+mod report;
 mod search;
+mod sources;
 mod status;
-mod unstable;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use millrace_client::admin::erasures::ErasurePlan;
+use millrace_client::ClusterClient;
 use millrace_client::admin::pages::name_of;
-use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
-use millrace_command_support::table::Table;
 use millrace_command_support::topic_filter::TopicFilter;
-use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{TopicName, Uuid, set_of};
+use millrace_model::{TopicName, Uuid};
 use serde_json::json;
 
 use crate::admin::{self, confirm};
 use crate::commands::schemas::is_adopted;
-use keys::{Encoded, Keys};
+use keys::Keys;
 use letters::DeadLetters;
-use search::{Findings, KeyRecords};
-use unstable::StableOffsets;
+use orders::Orders;
+use sources::Sources;
 
 /// How long a new order is waited for, unless `--wait` says it.
 const DEFAULT_WAIT_SECONDS: u32 = 60;
@@ -50,6 +52,12 @@ pub struct EraseArgs {
     /// A binary key, in hexadecimal; may be repeated
     #[arg(long, value_name = "HEX", value_parser = from_hex)]
     key_hex: Vec<Bytes>,
+    /// A text file with one key on each line, written as for --key; may be repeated
+    #[arg(long, value_name = "FILE")]
+    key_file: Vec<PathBuf>,
+    /// Erase all keys that begin with this text; may be repeated
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with = "no_search")]
+    key_prefix: Vec<String>,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -57,16 +65,20 @@ pub struct EraseArgs {
     /// from their tables. The tombstone contains the key
     #[arg(long)]
     tombstone: bool,
-    /// Do not search for the keys first. Without a key index, the search reads each topic once
+    /// Do not search for the keys first. Without a key index, the search reads each topic once.
+    /// Keys with a schema always need the search
     #[arg(long, conflicts_with = "tombstone")]
     no_search: bool,
+    /// Succeed even if some records or dead-letter topics could not be checked for the keys
+    #[arg(long)]
+    accept_incomplete: bool,
     /// Show whether an erasure is complete, or what it is waiting for; without an id, list all
     /// erasures
-    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone", "no_search"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "key_file", "key_prefix", "yes", "tombstone", "no_search", "accept_incomplete"])]
     #[allow(clippy::option_option, reason = "the option may come without its value")]
     status: Option<Option<Uuid>>,
     /// Cancel an erasure that cannot finish; records that were already removed stay removed
-    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["topic", "key", "key_hex", "tombstone", "no_search", "status", "wait"])]
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["topic", "key", "key_hex", "key_file", "key_prefix", "tombstone", "no_search", "accept_incomplete", "status", "wait"])]
     cancel: Option<Uuid>,
     /// How long to wait for completion [default: 60, with --status 0]
     #[arg(long, value_name = "SECONDS")]
@@ -84,180 +96,69 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
     if let Some(id) = args.cancel {
         return cancel(&args, id).await;
     }
-    let texts = args.key.iter().map(|key| Bytes::from(key.clone()));
-    let keys = Vec::from_iter(texts.chain(args.key_hex.iter().cloned()));
-    if args.status.is_none() && keys.is_empty() {
-        return Err(Failure::missing("key"));
+    if let Some(id) = args.status {
+        let cluster = args.bootstrap.cluster("erase")?;
+        return match id {
+            Some(id) => status::show(&cluster, id, seconds(0), output).await.map(drop),
+            None => status::list(&cluster, output).await,
+        };
     }
-    // An unset variable of a script would erase all records of producers that send empty keys.
-    if let Some(place) = keys.iter().position(Bytes::is_empty) {
-        return Err(Failure::new(format!("Key #{} is empty; give the key to erase.", place + 1)));
-    }
+    let keys = Keys::of(&args)?;
     let cluster = args.bootstrap.cluster("erase")?;
-    match args.status {
-        Some(Some(id)) => return status::show(&cluster, id, seconds(0), output).await.map(drop),
-        Some(None) => return status::list(&cluster, output).await,
-        None => {}
-    }
     let mut topics = BTreeSet::new();
     for pattern in &args.topic {
         topics.extend(matching_topics(&cluster, pattern).await?);
     }
+    if keys.count() == 0 {
+        output.note("The key file has no keys, so there is nothing to erase.");
+        return Ok(());
+    }
     let topics = Vec::from_iter(topics);
-    check_size(topics.len(), keys.len())?;
-    let encoded = Box::pin(keys::encode(&cluster, &topics, &args.key, &keys)).await?;
-    for (keys, topics) in &encoded.groups {
-        check_size(topics.len(), keys.bytes.len())?;
-    }
-    Box::pin(erase(&cluster, &args, encoded, seconds(DEFAULT_WAIT_SECONDS))).await
-}
-
-fn check_size(topics: usize, keys: usize) -> Result<(), Failure> {
-    if topics > MAX_ERASURE_TOPICS || topics * keys > MAX_ERASURE_KEYS {
-        return Err(Failure::new(format!(
-            "An erasure is limited to {MAX_ERASURE_TOPICS} topics, and to {MAX_ERASURE_KEYS} for \
-             the number of keys times topics; this erasure has {topics} topics and {keys} keys. A \
-             key with a schema counts once for each schema version. Split the erasure."
-        )));
-    }
-    Ok(())
-}
-
-/// The topics of one order, after the search in them.
-struct Searched<'a> {
-    topics: &'a [String],
-    keys: Keys,
-    stable: StableOffsets,
-    findings: Findings<'a>,
-    /// Whether all its topics were searched.
-    is_complete: bool,
-}
-
-impl<'a> Searched<'a> {
-    async fn of(
-        cluster: &ClusterClient,
-        args: &EraseArgs,
-        topics: &'a [String],
-        mut keys: Keys,
-    ) -> Result<Searched<'a>, Failure> {
-        let stable = Box::pin(StableOffsets::read(cluster, topics)).await?;
-        let (mut findings, is_complete) = match args.no_search {
-            true => (Findings::new(), false),
-            false => Box::pin(search::find(cluster, topics, &keys.bytes, args.tombstone)).await?,
-        };
-        keys.drop_other_keys(&mut findings)?;
-        if !args.no_search {
-            print_findings(topics, &keys, &findings, args.output);
-        }
-        Ok(Searched { topics, keys, stable, findings, is_complete })
-    }
-
-    /// Orders the erasure, also of the dead letters that are known so far, and writes the tombstones.
-    async fn order(
-        &self,
-        cluster: &ClusterClient,
-        args: &EraseArgs,
-        letters: &mut DeadLetters<'_>,
-    ) -> Result<Uuid, Failure> {
-        let keys = &self.keys.bytes;
-        let plan = cluster.plan_erasure(self.topics, keys).await?;
-        let mut holders = set_of(self.findings.keys().copied());
-        if args.tombstone {
-            holders.extend(self.stable.keys_behind(cluster, &plan, keys).await?);
-        }
-        order(cluster, &plan, "", args.output).await?;
-        Box::pin(letters.order(args.output)).await;
-        if args.tombstone {
-            write_tombstones(cluster, keys, &holders, args.output).await?;
-        }
-        Ok(plan.id)
-    }
+    Box::pin(erase(&cluster, &args, &topics, &keys, seconds(DEFAULT_WAIT_SECONDS))).await
 }
 
 async fn erase(
     cluster: &ClusterClient,
     args: &EraseArgs,
-    Encoded { groups, mut misfits }: Encoded,
+    topics: &[String],
+    keys: &Keys,
     wait: Duration,
 ) -> Result<(), Failure> {
     let output = args.output;
-    let mut searched = Vec::new();
-    for (keys, topics) in &groups {
-        let one = Box::pin(Searched::of(cluster, args, topics, keys.clone())).await?;
-        for (_, place, _) in one.findings.keys() {
-            misfits.remove(&one.keys.options[*place]);
-        }
-        searched.push(one);
-    }
-    let has_searched_all = searched.iter().all(|one| one.is_complete);
-    let has_found = searched.iter().any(|one| !one.findings.is_empty());
-    if let Some(failure) = keys::misfit_failure(&misfits).filter(|_| has_searched_all && !has_found)
-    {
-        return Err(failure);
-    }
-    searched.retain(|one| !one.keys.bytes.is_empty());
-    let mut letters = Vec::new();
-    for one in &searched {
-        let mut own = Box::pin(DeadLetters::of(cluster, one.topics, &one.keys)).await?;
-        Box::pin(own.search()).await;
-        own.print(output);
-        letters.push(own);
+    let mut sources = Box::pin(Sources::search(cluster, args, topics, keys)).await?;
+    let mut letters = Box::pin(DeadLetters::of(cluster, topics)).await?;
+    Box::pin(letters.search(&mut sources.judges)).await;
+    report::print(keys, &sources, &letters, output);
+    let mut matched = sources.matched_keys();
+    matched.extend(letters.matched_keys());
+    if matched.is_empty() {
+        sources.check_fit(&matched)?;
     }
     if !args.yes {
         confirm("Erase the keys from all replicas? This cannot be undone.", "Nothing was erased")?;
     }
-    let mut orders = Vec::new();
-    for (one, letters) in searched.iter().zip(&mut letters) {
-        orders.push(Box::pin(one.order(cluster, args, letters)).await?);
+    let mut orders = Orders::new(cluster, wait, output);
+    Box::pin(sources.order(&mut orders)).await?;
+    Box::pin(letters.order(&mut sources.judges, &mut orders)).await;
+    if args.tombstone {
+        Box::pin(sources.write_tombstones()).await?;
     }
-    let mut outcome: Result<i64, Failure> = Ok(0);
-    for (id, letters) in orders.into_iter().zip(&mut letters) {
-        let removed = wait_for(cluster, id, wait, output).await;
-        // No further dead letter can copy the records now.
-        Box::pin(letters.search()).await;
-        Box::pin(letters.order(output)).await;
-        let removed = Box::pin(letters.finish(wait, output)).await.and(removed);
-        outcome = outcome.and_then(|before| Ok(before + removed?));
-    }
-    let has_matched = outcome? > 0 || has_found;
-    if let Some(failure) =
-        keys::misfit_failure(&misfits).filter(|_| has_searched_all || !has_matched)
-    {
-        return Err(failure);
-    }
-    if !has_matched && (has_searched_all || !wait.is_zero()) {
-        let hint = "Nothing matched. If the keys are binary, or have schemas of another registry, use --key-hex.";
-        if output.is_json() { eprintln!("{hint}") } else { println!("{hint}") }
+    let first = orders.wait().await;
+    // No further dead letter can copy the records now.
+    Box::pin(letters.search(&mut sources.judges)).await;
+    Box::pin(letters.order(&mut sources.judges, &mut orders)).await;
+    let second = orders.wait().await;
+    let mut gaps = Box::pin(sources.gaps()).await;
+    gaps.extend(letters.conclude(keys, output));
+    report::conclude(&gaps, args.accept_incomplete, output);
+    first.and(second)?;
+    matched.extend(sources.matched_keys());
+    sources.check_fit(&matched)?;
+    let is_known = sources.has_searched_all() || !wait.is_zero();
+    if matched.is_empty() && orders.removed() == 0 && is_known {
+        output.note("Nothing matched. If the keys are binary, or have schemas of another registry, use --key-hex.");
     }
     Ok(())
-}
-
-/// Gives an order, and prints its id and its `purpose`.
-async fn order(
-    cluster: &ClusterClient,
-    plan: &ErasurePlan,
-    purpose: &str,
-    output: Output,
-) -> Result<(), Failure> {
-    let id = plan.id;
-    cluster.order_erasure(plan).await.map_err(|error| match error.is_temporary() {
-        true => Failure::new(format!(
-            "{error}; run `millrace erase --status {id}` to see whether the erasure has started"
-        )),
-        false => error.into(),
-    })?;
-    output.print(format!("Started erasure {id}{purpose}."), &json!({"ordered": id.to_string()}));
-    Ok(())
-}
-
-/// Returns how many copies of records the erasure has removed; 0 if it is not waited for.
-async fn wait_for(
-    cluster: &ClusterClient,
-    id: Uuid,
-    wait: Duration,
-    output: Output,
-) -> Result<i64, Failure> {
-    if wait.is_zero() { Ok(0) } else { status::show(cluster, id, wait, output).await }
 }
 
 async fn cancel(args: &EraseArgs, id: Uuid) -> Result<(), Failure> {
@@ -319,57 +220,6 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
             "No topic matches {pattern}; `millrace topics list` shows them."
         ))),
     }
-}
-
-fn print_findings(topics: &[String], keys: &Keys, findings: &Findings<'_>, output: Output) {
-    let mut table = Table::new(&["TOPIC", "KEY", "PARTITION", "RECORDS", "OFFSETS"]);
-    for ((topic, place, partition), KeyRecords { records, first, last, .. }) in findings {
-        let key = keys.options[*place] + 1;
-        table.row([
-            (*topic).to_owned(),
-            format!("#{key}"),
-            partition.to_string(),
-            records.to_string(),
-            format!("{first}..{last}"),
-        ]);
-        output.json(&json!({
-            "topic": topic, "key": key, "partition": partition, "records": records,
-            "first": first.get(), "last": last.get(),
-        }));
-    }
-    if !findings.is_empty() {
-        table.spaced(&[]).lines().for_each(|line| output.line(line.trim_end()));
-    }
-    let total: u64 = findings.values().map(|found| found.records).sum();
-    let noun = if total == 1 { "record" } else { "records" };
-    output.line(format!(
-        "Found {total} {noun} in {}. Records of open and aborted transactions are erased too.",
-        topics.join(", ")
-    ));
-}
-
-/// Writes a tombstone to each partition in which a key was found. It lies behind the order's end.
-async fn write_tombstones(
-    cluster: &ClusterClient,
-    keys: &[Bytes],
-    holders: &BTreeSet<(&str, usize, i32)>,
-    output: Output,
-) -> Result<(), Failure> {
-    let producer = Producer::new(cluster, ProducerOptions::default());
-    for (topic, place, partition) in holders {
-        let key = Some(keys[*place].clone());
-        let record = ProducerRecord { partition: Some(*partition), key, ..Default::default() };
-        producer.send_and_wait(topic, record).await.map_err(|error| {
-            Failure::new(format!(
-                "The erasure continues, but no tombstone was written to {topic}-{partition} or to \
-                 the partitions listed after it: {error}"
-            ))
-        })?;
-    }
-    let count = holders.len();
-    let noun = if count == 1 { "tombstone" } else { "tombstones" };
-    output.print(format!("Wrote {count} {noun}."), &json!({"tombstones": count}));
-    Ok(())
 }
 
 #[cfg(test)]

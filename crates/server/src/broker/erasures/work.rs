@@ -1,17 +1,18 @@
 //! The task that erases keys from this broker's disks, and reports to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
 use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
-use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
-use millrace_storage::{Presence, Stray};
+use millrace_model::{BrokerId, DirectoryId, PartitionId, TopicId, TopicName, Uuid};
+use millrace_storage::{Presence, StorageError, Stray};
 use tokio::time::Instant;
 
-use super::Erasures;
+use super::{Erasures, rule};
 use crate::broker::reconcile::reconciled_image;
 use millrace_data_path::node::Node;
 
@@ -32,17 +33,33 @@ struct Work {
     erasures: Erasures,
     /// When each log that has failed is tried again, and its further pauses.
     retries: BTreeMap<PartitionId, (Instant, Backoff)>,
+    /// For each open order whose logs are done, the set-aside folders that it has not been through.
+    folders: BTreeMap<Uuid, Folders>,
     /// The open orders for which the disks are done.
     erased: BTreeSet<Uuid>,
     /// The newest complete order when the copies of all erased topics were last removed.
     swept_for: Option<Uuid>,
 }
 
+/// The set-aside folders that wait for an order, each with its topic.
+struct Folders {
+    left: Vec<(TopicId, PathBuf)>,
+    /// When they are tried again.
+    due: Instant,
+    backoff: Backoff,
+}
+
 /// Follows the images that the replicas follow.
 pub(super) async fn run(node: Arc<Node>, erasures: Erasures) {
     let mut reconciled = node.lifecycle.reconciled.subscribe();
-    let mut work =
-        Work { node, erasures, retries: BTreeMap::new(), erased: BTreeSet::new(), swept_for: None };
+    let mut work = Work {
+        node,
+        erasures,
+        retries: BTreeMap::new(),
+        folders: BTreeMap::new(),
+        erased: BTreeSet::new(),
+        swept_for: None,
+    };
     while let Some(image) = reconciled_image(&work.node, &mut reconciled).await {
         let is_done = work.round(&image).await;
         drop(image);
@@ -59,13 +76,20 @@ impl Work {
     async fn round(&mut self, image: &Image) -> bool {
         let open = image.open_erasures();
         self.erased.retain(|id| open.iter().any(|order| order.id == *id));
+        self.folders.retain(|id, _| open.iter().any(|order| order.id == *id));
         if open.is_empty() {
             self.retries.clear();
         }
-        // All disks come first, since replicas may wait for them and the controller may not answer.
+        // All logs come first, since replicas may wait for them and the controller may not answer.
         for order in open {
-            let is_known = order.brokers.contains(&self.node.id) || self.erased.contains(&order.id);
-            if is_known || self.erase_disks(image, order).await {
+            if order.brokers.contains(&self.node.id) {
+                self.erased.insert(order.id);
+            } else if !self.folders.contains_key(&order.id) {
+                self.erase_logs(image, order).await;
+            }
+        }
+        for order in open {
+            if self.erase_folders(order).await {
                 self.erased.insert(order.id);
             }
         }
@@ -76,8 +100,8 @@ impl Work {
         is_done
     }
 
-    /// Returns whether no disk of this broker holds a record of the order any more.
-    async fn erase_disks(&mut self, image: &Image, order: &Erasure) -> bool {
+    /// Erases the logs, and removes their deleted copies. When that is done, the order has its entry in `folders`.
+    async fn erase_logs(&mut self, image: &Image, order: &Erasure) {
         let node = self.node.clone();
         let broker = node.broker();
         let mut is_done = true;
@@ -87,7 +111,37 @@ impl Work {
             }
         }
         let topics = order.topics.iter().map(|topic| (topic.id, topic.name.clone()));
-        is_done && self.remove_copies(topics.collect(), |_, _| false).await
+        if is_done && let Some(left) = self.remove_copies(topics.collect()).await {
+            let due = node.host.clock.now();
+            self.folders.insert(order.id, Folders { left, due, backoff: FAILED_LOGS });
+        }
+    }
+
+    /// Returns whether no set-aside folder holds a record of the order any more (ERASE-20).
+    async fn erase_folders(&mut self, order: &Erasure) -> bool {
+        let Work { node, erasures, folders, .. } = self;
+        let (Some(folders), Some(removed)) =
+            (folders.get_mut(&order.id), erasures.removed(order.id))
+        else {
+            return false;
+        };
+        if folders.left.is_empty() || node.host.clock.now() < folders.due {
+            return folders.left.is_empty();
+        }
+        for (id, path) in std::mem::take(&mut folders.left) {
+            let Some((_, topic, end)) = order.partitions().find(|(found, ..)| found.topic == id)
+            else {
+                continue;
+            };
+            let erasing = node.broker().store.erase_stray(&path, rule(order, topic, end), &removed);
+            if let Err(error) = erasing.await {
+                log_limited!(warn, id, erasure = %order.id, path = %path.display(), %error,
+                    "an erasure waits for a directory that was set aside");
+                folders.left.push((id, path));
+            }
+        }
+        folders.due = node.host.clock.now() + folders.backoff.advance();
+        folders.left.is_empty()
     }
 
     async fn erase_replica(
@@ -134,38 +188,31 @@ impl Work {
     /// when it learns that an order is complete, and at each start.
     async fn sweep(&mut self, image: &Image) -> bool {
         let newest = image.newest_fulfilled_erasure();
-        // Each order has waited for this broker's replicas, and has removed what was cut from them before.
-        let current = self.node.image();
-        let me = self.node.id;
-        let keeps = move |stray: &Stray, directory| {
-            stray.cut_from().and_then(|id| current.partition(id)).is_some_and(|partition| {
-                let is_replica = partition.replicas.contains(&me);
-                let was_waited_for = is_replica && !partition.adding.contains(&me);
-                // Another directory may have been away during an order, which has not waited for it.
-                let is_erased = partition.directory(me) == Some(directory);
-                (was_waited_for && is_erased) || (is_replica && stray.awaits_comparison())
-            })
-        };
         if newest != self.swept_for
-            && self.remove_copies(image.erased_topic_names().into_iter().collect(), keeps).await
+            && self.remove_copies(image.erased_topic_names().into_iter().collect()).await.is_some()
         {
             self.swept_for = newest;
         }
         newest == self.swept_for
     }
 
+    /// Returns the set-aside folders that stay; `None` after a failure.
     async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        keeps: impl Fn(&Stray, DirectoryId) -> bool + Send + 'static,
-    ) -> bool {
+    ) -> Option<Vec<(TopicId, PathBuf)>> {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
-        let Err(error) = broker.store.remove_copies(topics, keeps).await else { return true };
-        log_limited!(warn, self.node.id, %error,
-            "cannot remove the deleted or stray directories of an erased topic yet; if this \
-             continues, check the log directories");
-        false
+        let (image, me) = (self.node.image(), self.node.id);
+        let removing = broker.store.remove_copies(topics, move |topic, stray, directory| {
+            is_up_to_date(&image, me, topic, stray, directory)
+        });
+        let report = |error: &StorageError| {
+            log_limited!(warn, me, %error,
+                "cannot remove the deleted or stray directories of an erased topic yet; if this \
+                 continues, check the log directories");
+        };
+        removing.await.inspect_err(report).ok()
     }
 
     /// Reports the disks if the order waits for that. Returns false if that is still to do.
@@ -193,6 +240,35 @@ impl Work {
             first.is_some_and(|first| first < end.offset)
         })
     }
+}
+
+/// Whether a set-aside folder in `directory` of the broker `me` has been through all complete orders of its topic.
+fn is_up_to_date(
+    image: &Image,
+    me: BrokerId,
+    topic: TopicId,
+    stray: &Stray,
+    directory: DirectoryId,
+) -> bool {
+    if image.topic(topic).is_none() {
+        return false;
+    }
+    let required = image.erased_up_to(topic).number;
+    let is_named = |order: &&Arc<Erasure>| order.topics.iter().any(|named| named.id == topic);
+    let is_fulfilled = |order: &Arc<Erasure>| order.completed_at.is_some() && !order.is_cancelled;
+    // Below level 10, only the remembered orders show whether one is complete.
+    let mut orders = image.erasures().filter(is_named).peekable();
+    let has_none = required == 0 && orders.peek().is_some() && !orders.any(is_fulfilled);
+    // Each order has waited for this broker's replicas, and has filtered what was cut from them before.
+    let is_of_replica =
+        stray.cut_from().and_then(|id| image.partition(id)).is_some_and(|partition| {
+            let is_replica = partition.replicas.contains(&me);
+            let was_waited_for = is_replica && !partition.adding.contains(&me);
+            // Another directory may have been away during an order, which has not waited for it.
+            let is_erased = partition.directory(me) == Some(directory);
+            (was_waited_for && is_erased) || (is_replica && stray.awaits_comparison())
+        });
+    has_none || is_of_replica || stray.erasure >= Some(required)
 }
 
 /// Wakes a replica, and erases its log. The error says why not.

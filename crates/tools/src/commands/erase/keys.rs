@@ -1,158 +1,177 @@
-//! Turns the keys of the options into the bytes that records have. A topic whose keys have a schema has other
-//! bytes for the same text, so it gets an order of its own.
+//! The keys that the options and the key files name. Each has a number, from 0 on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use bytes::Bytes;
-use millrace_client::ClusterClient;
-use millrace_client::schemas::{SchemaCache, Schemas};
 use millrace_command_support::failure::Failure;
+use millrace_host::text;
+use serde_json::{Value, json};
 
-use super::search::Findings;
+use super::EraseArgs;
 
-/// The bytes to erase from some topics.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// The size of a key file. It is enough for a million UUIDs.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// What is to be erased.
+#[derive(Default)]
 pub struct Keys {
-    /// The keys of the options as they are, and then their encodings.
-    pub bytes: Vec<Bytes>,
-    /// For each of `bytes`, the place of its option.
-    pub options: Vec<usize>,
-    /// For each of `bytes`, the records in which they stand for the key.
-    scopes: Vec<Scope>,
+    /// The keys of `--key` and `--key-file`.
+    pub texts: Vec<(usize, String)>,
+    pub prefixes: Vec<(usize, String)>,
+    /// The numbers of `texts`, by their bytes.
+    pub by_text: BTreeMap<Bytes, Vec<usize>>,
+    /// The numbers of the keys of `--key-hex`, which are never decoded.
+    pub by_hex: BTreeMap<Bytes, Vec<usize>>,
+    origins: Vec<Origin>,
+    files: Vec<String>,
 }
 
-/// The same bytes can be two keys. Avro writes the number 25 as the text `2`, if the schema's id is in a header.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Scope {
-    AllRecords,
-    /// An encoding without the id of its schema.
-    WithSchemaHeader,
-    /// The text of an option, in a topic whose keys have a schema.
-    WithoutSchemaHeader,
-}
-
-/// What the schemas of the topics make of the keys.
-pub struct Encoded {
-    /// The topics that have the same bytes for the keys.
-    pub groups: BTreeMap<Keys, Vec<String>>,
-    /// For each option that fits no schema of any topic, a topic that has one.
-    pub misfits: BTreeMap<usize, String>,
-}
-
-/// Encodes the `texts`, which are the first of the `given` keys.
-pub async fn encode(
-    cluster: &ClusterClient,
-    topics: &[String],
-    texts: &[String],
-    given: &[Bytes],
-) -> Result<Encoded, Failure> {
-    let registry = Schemas { client: cluster, cache: &SchemaCache::default(), caller: "" };
-    let mut encoded = Encoded { groups: BTreeMap::new(), misfits: BTreeMap::new() };
-    let mut fitting = BTreeSet::new();
-    for topic in topics {
-        let options = Vec::from_iter(0..given.len());
-        let scopes = vec![Scope::AllRecords; given.len()];
-        let mut keys = Keys { bytes: given.to_vec(), options, scopes };
-        let schemas = match texts {
-            [] => Default::default(),
-            _ => registry.of_keys(topic).await.map_err(|why| {
-                Failure::new(format!(
-                    "Nothing was erased, since the schemas of the keys of {topic} are unknown: \
-                     {why}. Try again, or give the bytes of the keys with --key-hex."
-                ))
-            })?,
-        };
-        for (option, text) in texts.iter().enumerate().filter(|_| !schemas.is_empty()) {
-            encoded.misfits.entry(option).or_insert_with(|| topic.clone());
-            keys.scopes[option] = Scope::WithoutSchemaHeader;
-            for key in schemas.encode(text) {
-                fitting.insert(option);
-                keys.scopes.push(if key.needs_header {
-                    Scope::WithSchemaHeader
-                } else {
-                    Scope::AllRecords
-                });
-                keys.bytes.push(key.bytes);
-                keys.options.push(option);
-            }
-            // For a single topic, the failure of the command says that no version fits.
-            if topics.len() > 1 || fitting.contains(&option) {
-                warn_of_misfit(topic, option, &schemas.misfit_versions(text));
-            }
-        }
-        encoded.groups.entry(keys).or_default().push(topic.clone());
-    }
-    encoded.misfits.retain(|option, _| !fitting.contains(option));
-    Ok(encoded)
-}
-
-/// A field that a later version has added does not fit the earlier ones, whose records would stay unnoticed.
-fn warn_of_misfit(topic: &str, option: usize, versions: &[u32]) {
-    if !versions.is_empty() {
-        let versions = Vec::from_iter(versions.iter().map(u32::to_string)).join(", ");
-        eprintln!(
-            "WARN: key #{} does not match these schema versions of {topic}-key, so it matches no \
-             record that was written with them: {versions}.",
-            option + 1
-        );
-    }
+/// Where a key was given. Places and lines count from 1.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Origin {
+    /// The index in `files`; `None` for an option.
+    file: Option<usize>,
+    place: usize,
 }
 
 impl Keys {
-    /// Keeps the bytes that stand for a key of the options, by the records that the search has found. An erasure removes
-    /// every record with these bytes, whatever its headers are.
-    ///
-    /// # Errors
-    /// If some records with the same bytes have the key, and others have another key.
-    pub fn drop_other_keys(&mut self, findings: &mut Findings<'_>) -> Result<(), Failure> {
-        let mut scopes: BTreeMap<&Bytes, BTreeSet<Scope>> = BTreeMap::new();
-        for (bytes, scope) in self.bytes.iter().zip(&self.scopes) {
-            scopes.entry(bytes).or_default().insert(*scope);
+    /// Reads the options and the files.
+    pub fn of(args: &EraseArgs) -> Result<Keys, Failure> {
+        let mut keys = Keys::default();
+        for text in &args.key {
+            let number = keys.add_option(text.as_bytes())?;
+            keys.check_text(number, text)?;
+            keys.add_text(number, text);
         }
-        let mut dropped = BTreeSet::new();
-        for (bytes, scopes) in scopes.into_iter().filter(|(_, scopes)| scopes.len() == 1) {
-            let mut found =
-                findings.iter().filter(|((_, place, _), _)| self.bytes[*place] == bytes);
-            let all: u64 = found.clone().map(|(_, found)| found.records).sum();
-            let with_header: u64 = found.clone().map(|(_, found)| found.with_schema_header).sum();
-            let (own, is_kept) = match scopes.first() {
-                Some(Scope::WithSchemaHeader) => (with_header, with_header > 0),
-                Some(Scope::WithoutSchemaHeader) => (all - with_header, with_header == 0),
-                _ => (all, true),
-            };
-            if let Some(((topic, place, _), _)) = found.next_back().filter(|_| 0 < own && own < all)
-            {
-                return Err(Failure::new(format!(
-                    "Nothing was erased. In {topic}, the bytes of key #{} also represent another \
-                     key, because only some records with these bytes have a schema id in a header. \
-                     To erase both, use --key-hex.",
-                    self.options[*place] + 1
-                )));
-            }
-            dropped.extend((!is_kept).then(|| bytes.clone()));
+        for bytes in &args.key_hex {
+            let number = keys.add_option(bytes)?;
+            keys.by_hex.entry(bytes.clone()).or_default().push(number);
         }
-        let kept =
-            Vec::from_iter((0..self.bytes.len()).filter(|at| !dropped.contains(&self.bytes[*at])));
-        let renumber = |((topic, place, partition), found)| {
-            Some(((topic, kept.binary_search(&place).ok()?, partition), found))
+        for prefix in &args.key_prefix {
+            let number = keys.add_option(prefix.as_bytes())?;
+            keys.check_text(number, prefix)?;
+            keys.prefixes.push((number, prefix.clone()));
+        }
+        if keys.count() == 0 && args.key_file.is_empty() {
+            return Err(Failure::missing("key"));
+        }
+        args.key_file.iter().try_for_each(|path| keys.add_file(path))?;
+        Ok(keys)
+    }
+
+    /// The number of keys and prefixes.
+    pub fn count(&self) -> usize {
+        self.origins.len()
+    }
+
+    /// Whether some key is not given by its exact bytes, and so depends on the schemas of a topic.
+    pub fn has_text(&self) -> bool {
+        !self.texts.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// The prefixes with which `key` begins.
+    pub fn prefixes_of(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+        let fitting = self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix.as_bytes()));
+        fitting.map(|(number, _)| *number)
+    }
+
+    /// `#2` for an option, and `keys.txt:7` for a line of a file.
+    pub fn name(&self, number: usize) -> String {
+        match self.origins[number] {
+            Origin { file: None, place } => format!("#{place}"),
+            Origin { file: Some(file), place } => format!("{}:{place}", self.files[file]),
+        }
+    }
+
+    /// The place of an option as a number, and the line of a file as its [name](Keys::name).
+    pub fn json(&self, number: usize) -> Value {
+        match self.origins[number] {
+            Origin { file: None, place } => json!(place),
+            Origin { file: Some(_), .. } => json!(self.name(number)),
+        }
+    }
+
+    /// The names of these keys. Consecutive lines are one range, as in `keys.txt:7-900`.
+    pub fn names(&self, numbers: &BTreeSet<usize>) -> String {
+        let numbers = Vec::from_iter(numbers.iter().copied());
+        let runs = numbers.chunk_by(|one, next| {
+            let Origin { file, place } = self.origins[*one];
+            file.is_some() && self.origins[*next] == Origin { file, place: place + 1 }
+        });
+        let name = |run: &[usize]| match run {
+            [first, .., last] => format!("{}-{}", self.name(*first), self.origins[*last].place),
+            _ => self.name(run[0]),
         };
-        *findings = std::mem::take(findings).into_iter().filter_map(renumber).collect();
-        *self = Keys {
-            bytes: kept.iter().map(|at| self.bytes[*at].clone()).collect(),
-            options: kept.iter().map(|at| self.options[*at]).collect(),
-            scopes: kept.iter().map(|at| self.scopes[*at]).collect(),
+        Vec::from_iter(runs.map(name)).join(", ")
+    }
+
+    fn add_option(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        let place = self.count() + 1;
+        // With an unset variable, a script would erase all empty keys, or with a prefix all records.
+        if key.is_empty() {
+            return Err(Failure::new(format!("Key #{place} is empty; give the key to erase.")));
+        }
+        self.origins.push(Origin { file: None, place });
+        Ok(place - 1)
+    }
+
+    /// Refuses what `xargs` or a shell loop leaves of a file from Windows. Such a key would match nothing.
+    fn check_text(&self, number: usize, text: &str) -> Result<(), Failure> {
+        let problem = if text.ends_with('\r') {
+            "ends with a carriage return"
+        } else if text.starts_with(BYTE_ORDER_MARK) {
+            "begins with a byte-order mark"
+        } else {
+            return Ok(());
         };
+        Err(Failure::new(format!(
+            "Nothing was erased: key {} {problem}. If the keys come from a file, use --key-file. \
+             If the character is a part of the key, use --key-hex.",
+            self.name(number)
+        )))
+    }
+
+    fn add_text(&mut self, number: usize, text: &str) {
+        self.by_text.entry(Bytes::from(text.to_owned())).or_default().push(number);
+        self.texts.push((number, text.to_owned()));
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<(), Failure> {
+        let name = path.display().to_string();
+        let content = text::read(path, MAX_FILE_BYTES)
+            .map_err(|error| Failure::new(format!("Cannot read the key file {name}: {error}.")))?;
+        self.add_lines(name, &content);
         Ok(())
+    }
+
+    fn add_lines(&mut self, file_name: String, content: &str) {
+        let file = Some(self.files.len());
+        self.files.push(file_name);
+        for (place, line) in (1..).zip(text::lines(content)) {
+            // Files that were joined with `cat` have their byte-order marks in the middle.
+            let line = line.trim_start_matches(BYTE_ORDER_MARK);
+            if !line.is_empty() {
+                self.add_text(self.count(), line);
+                self.origins.push(Origin { file, place });
+            }
+        }
     }
 }
 
-/// The failure for keys that fit no schema, and of which no record was found.
-pub fn misfit_failure(misfits: &BTreeMap<usize, String>) -> Option<Failure> {
-    let (option, topic) = misfits.first_key_value()?;
-    Some(Failure::new(format!(
-        "Key #{} matches no schema version of the subject {topic}-key, and no record with this \
-         text is known. Give it as `millrace consume --decode --property print.key=true` prints \
-         it, or give its bytes with --key-hex.",
-        option + 1
-    )))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_a_key_and_is_named_by_its_number() {
+        let mut keys = Keys::default();
+        keys.add_option(b"x").unwrap();
+        keys.add_lines("f".to_owned(), "a\r\n b \r\n\u{feff}c\n\n# d\re");
+        let texts = Vec::from_iter(keys.texts.iter().map(|(_, text)| text.as_str()));
+        assert_eq!(texts, ["a", " b ", "c", "# d", "e"]);
+        assert_eq!(keys.names(&BTreeSet::from([0, 1, 2, 3, 4])), "#1, f:1-3, f:5");
+    }
 }

@@ -1,97 +1,84 @@
 //! Finds and erases the copies that queues have written to their dead-letter topics (ERASE-19).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use millrace_client::admin::pages::name_of;
-use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
+use millrace_client::{ClientError, ClusterClient};
 use millrace_command_support::failure::{self, Failure};
 use millrace_command_support::output::Output;
 use millrace_command_support::share_support::broker_setting;
-use millrace_model::{ErrorCode, Offset, Uuid, map_of, set_of};
 use serde_json::json;
 
+use super::judge::Judges;
 use super::keys::Keys;
-use super::search::{Places, places_of, read_topic};
-use crate::admin::join;
+use super::orders::Orders;
+use super::report;
+use super::search::{Search, SearchError};
 use crate::commands::queue::keys::{DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS};
-
-/// The header that names the topic of a dead letter's original. A letter of a letter has it twice.
-const SOURCE_HEADER: &str = "__dlq.errors.topic";
 
 /// The default of [`DEAD_LETTER_PREFIX`].
 const USUAL_PREFIX: &str = "dlq.";
 
-/// How often an order is planned for one topic while further letters arrive.
-const MAX_ROUNDS: usize = 4;
-
 /// The dead letters with the keys of one erasure.
 pub struct DeadLetters<'a> {
-    wanted: Wanted<'a>,
-    topics: BTreeMap<String, Letters>,
-    /// The erasures that were ordered for them.
-    orders: Vec<Uuid>,
-}
-
-/// The erased topics and keys.
-struct Wanted<'a> {
     cluster: &'a ClusterClient,
-    sources: &'a [String],
-    keys: &'a Keys,
-    places: Places<'a>,
+    topics: Vec<Letters>,
 }
 
-/// What one dead-letter topic has. Keys are named by their places.
-#[derive(Default)]
+/// What one dead-letter topic has.
 struct Letters {
-    read_to: BTreeMap<i32, Offset>,
-    /// How many copies of records of the erased topics each key has, beside those that an order covers.
-    copies: BTreeMap<usize, u64>,
-    /// The keys that other records have too.
-    shared: BTreeSet<usize>,
+    /// The keys that an order covers are taken out of it.
+    search: Search,
+    /// The topic is known to take no dead letters now. It is searched for its name, because it may have taken some.
+    is_former: bool,
     /// Why the last search has failed.
-    failure: Option<ClientError>,
+    failure: Option<SearchError>,
 }
 
 impl<'a> DeadLetters<'a> {
-    /// Lists the topics that take dead letters, but for the `sources` themselves.
+    /// Lists the topics that may have dead letters, but for the `sources` themselves.
     pub async fn of(
         cluster: &'a ClusterClient,
-        sources: &'a [String],
-        keys: &'a Keys,
+        sources: &[String],
     ) -> Result<DeadLetters<'a>, Failure> {
         let prefix = broker_setting(cluster, DEAD_LETTER_PREFIX).await;
         let mut pages = cluster.topic_pages(prefix.as_deref().unwrap_or_default());
-        let mut topics = BTreeMap::new();
+        let prefix = prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or(USUAL_PREFIX);
+        let mut topics = Vec::new();
         while let Some(page) = pages.next_page().await? {
             let ordinary = page.iter().filter(|topic| !topic.is_internal);
             let mut names = Vec::from_iter(ordinary.map(|topic| name_of(topic).to_owned()));
             names.retain(|name| !sources.contains(name));
-            let takes = settings_of(cluster, &names).await?;
-            // A topic whose setting is hidden is searched if its name fits.
-            let prefix =
-                prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or(USUAL_PREFIX);
-            names.retain(|name| match takes.get(name) {
-                Some(value) => value.trim().eq_ignore_ascii_case("true"),
-                None => name.starts_with(prefix),
-            });
-            topics.extend(names.into_iter().map(|name| (name, Letters::default())));
+            let settings = settings_of(cluster, &names).await?;
+            for name in names {
+                let takes =
+                    settings.get(&name).map(|value| value.trim().eq_ignore_ascii_case("true"));
+                if takes == Some(true) || name.starts_with(prefix) {
+                    let search = Search::new(&name, true);
+                    topics.push(Letters { search, is_former: takes == Some(false), failure: None });
+                }
+            }
         }
-        let wanted = Wanted { cluster, sources, keys, places: places_of(&keys.bytes) };
-        Ok(DeadLetters { wanted, topics, orders: Vec::new() })
+        Ok(DeadLetters { cluster, topics })
     }
 
     /// Reads what the topics have got since the last call.
-    pub async fn search(&mut self) {
-        for (topic, letters) in &mut self.topics {
-            Box::pin(self.wanted.search(topic, letters)).await;
+    pub async fn search(&mut self, judges: &mut Judges<'_>) {
+        for Letters { search, failure, .. } in &mut self.topics {
+            *failure = Box::pin(search.read(self.cluster, judges, None)).await.err();
         }
+    }
+
+    /// The numbers of the keys that dead letters have.
+    pub fn matched_keys(&self) -> impl Iterator<Item = usize> {
+        self.topics.iter().flat_map(|letters| letters.search.matched_keys())
     }
 
     /// Says where copies were found.
     pub fn print(&self, output: Output) {
-        for (topic, letters) in &self.topics {
-            let count: u64 = letters.copies.values().sum();
+        for Search { topic, found, .. } in self.topics.iter().map(|letters| &letters.search) {
+            let partitions = found.values().flat_map(|found| &found.partitions);
+            let count: u64 = partitions.map(|(_, records)| records.count).sum();
             if count > 0 {
                 let text = format!("Found {count} dead letter(s) of these keys in {topic}.");
                 output.print(text, &json!({"deadLetterTopic": topic, "records": count}));
@@ -99,98 +86,70 @@ impl<'a> DeadLetters<'a> {
         }
     }
 
-    /// Orders one erasure for each topic with new copies. A failure here fails the command at its end.
-    pub async fn order(&mut self, output: Output) {
-        for (topic, letters) in &mut self.topics {
-            for _ in 0..MAX_ROUNDS {
-                match Box::pin(self.wanted.order(topic, letters, output)).await {
-                    Ok(id) => self.orders.extend(id),
-                    Err(why) => failure::defer(
-                        format!("the dead letters in {topic} were not erased: {why}"),
-                        || {},
-                    ),
-                }
+    /// Orders an erasure for each topic with new copies. A failure here fails the command at its end.
+    pub async fn order(&mut self, judges: &mut Judges<'_>, orders: &mut Orders<'_>) {
+        for letters in &mut self.topics {
+            if let Err(why) = Box::pin(letters.order(self.cluster, judges, orders)).await {
+                let topic = &letters.search.topic;
+                failure::defer(
+                    format!("the dead letters in {topic} were not erased: {why}"),
+                    || {},
+                );
             }
         }
     }
 
-    /// Names the copies that may stay, and waits for the orders.
-    pub async fn finish(&self, wait: Duration, output: Output) -> Result<(), Failure> {
-        for (topic, letters) in &self.topics {
-            if let Some(error) = &letters.failure {
-                let why = format!(
-                    "dead letters in {topic} may still contain the keys; the topic cannot be read: \
-                     {error}"
-                );
-                output.json(&json!({"deadLetterTopic": topic, "notSearched": error.to_string()}));
-                if is_denied(error) { eprintln!("WARN: {why}") } else { failure::defer(why, || {}) }
+    /// Fails the command for the copies that stay. Returns a sentence for each place that could not be checked.
+    pub fn conclude(&self, keys: &Keys, output: Output) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for Letters { search, is_former, failure } in &self.topics {
+            let topic = &search.topic;
+            gaps.extend(report::doubts(keys, search));
+            if let Some(error) = failure.as_ref().filter(|error| !(*is_former && error.is_denied)) {
+                output.json(&json!({"deadLetterTopic": topic, "notSearched": error.reason}));
+                gaps.push(format!("cannot search {topic} for dead letters: {}", error.reason));
             }
-            if !letters.copies.is_empty() && letters.failure.is_none() {
-                let options = letters.copies.keys().map(|place| self.wanted.keys.options[*place]);
-                let places = set_of(options).into_iter().map(|option| format!("#{}", option + 1));
-                let places = join(places, ", ");
+            let left = BTreeSet::from_iter(search.matched_keys());
+            if !left.is_empty() {
+                let cause = match failure {
+                    Some(_) => "the topic could not be searched to its end",
+                    None => "other records in that topic have the same key",
+                };
                 let why = format!(
-                    "the dead letters of key {places} stay in {topic}, because dead letters from \
-                     other topics have the same key, or new dead letters keep arriving; --topic \
-                     {topic} erases all of them"
+                    "the dead letters of key {} stay in {topic}, because {cause}; --topic {topic} \
+                     erases all records with that key",
+                    keys.names(&left)
                 );
                 failure::defer(why, || {});
             }
         }
-        let mut outcome = Ok(());
-        for id in &self.orders {
-            outcome = super::wait_for(self.wanted.cluster, *id, wait, output).await.and(outcome);
-        }
-        outcome
+        gaps
     }
 }
 
-impl Wanted<'_> {
-    async fn search(&self, topic: &str, letters: &mut Letters) {
-        let Letters { read_to, copies, shared, failure } = letters;
-        let mut note = |record: &ConsumerRecord| {
-            let Some(place) = record.key.as_deref().and_then(|key| self.places.get(key)) else {
-                return;
-            };
-            if is_copy_of(self.sources, record) {
-                *copies.entry(*place).or_default() += 1;
-            } else {
-                shared.insert(*place);
-            }
-        };
-        *failure = Box::pin(read_topic(self.cluster, topic, false, read_to, &mut note)).await.err();
-    }
-
+impl Letters {
     /// Orders the erasure of the keys that have copies and no other record, up to the ends of the order.
     async fn order(
-        &self,
-        topic: &str,
-        letters: &mut Letters,
-        output: Output,
-    ) -> Result<Option<Uuid>, Failure> {
-        if letters.failure.is_some() {
-            return Ok(None);
+        &mut self,
+        cluster: &ClusterClient,
+        judges: &mut Judges<'_>,
+        orders: &mut Orders<'_>,
+    ) -> Result<(), Failure> {
+        let Letters { search, failure, .. } = self;
+        if failure.is_some() || search.found.keys().all(|key| search.shared.contains(key)) {
+            return Ok(());
         }
-        let own = letters.copies.extract_if(.., |place, _| !letters.shared.contains(place));
-        let own = map_of(own);
-        if own.is_empty() {
-            return Ok(None);
-        }
-        let keys = Vec::from_iter(own.keys().map(|place| self.keys.bytes[*place].clone()));
-        let plan = self.cluster.plan_erasure(&[topic.to_owned()], &keys).await?;
+        let ends = cluster.erasure_ends(&search.topic).await?;
         // Another record with such a key may have come since the last search.
-        Box::pin(self.search(topic, letters)).await;
-        if letters.failure.is_some() || own.keys().any(|place| letters.shared.contains(place)) {
-            letters.copies.extend(own);
-            return Ok(None);
+        *failure = Box::pin(search.read(cluster, judges, Some(&ends))).await.err();
+        if failure.is_some() {
+            return Ok(());
         }
-        let purpose = format!(" for the dead letters in {topic}");
-        super::order(self.cluster, &plan, &purpose, output).await.map(|()| Some(plan.id))
+        let own = search.found.extract_if(.., |key, _| !search.shared.contains(key));
+        let own = Vec::from_iter(own.map(|(key, _)| key));
+        let purpose = format!(" for the dead letters in {}", search.topic);
+        orders.start(&[ends], &own, &purpose).await
     }
-}
-
-fn is_denied(error: &ClientError) -> bool {
-    error.code() == Some(ErrorCode::TopicAuthorizationFailed)
 }
 
 /// The value of [`TAKES_DEAD_LETTERS`] of those topics whose settings this client may see.
@@ -209,10 +168,4 @@ async fn settings_of(
         Some((topic, entries.iter().find(|entry| entry.name == TAKES_DEAD_LETTERS)?.value.clone()?))
     });
     Ok(values.collect())
-}
-
-fn is_copy_of(sources: &[String], record: &ConsumerRecord) -> bool {
-    let named = record.headers.iter().filter(|(name, _)| name == SOURCE_HEADER);
-    let mut named = named.filter_map(|(_, topic)| topic.as_deref());
-    named.any(|topic| sources.iter().any(|source| source.as_bytes() == topic))
 }

@@ -1,167 +1,246 @@
-//! Finds the records that an erasure will remove. That needs Read, which the erasure itself does not.
+//! Finds the bytes under which one topic stores the keys.
+//!
+//! An order removes every record with the same bytes. But the same bytes can be two keys: Avro writes the number 25 as
+//! the text `2` if the schema's id is in a header, and a dead-letter topic has keys of several topics. So the search
+//! also finds the bytes that other records share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_client::admin::configs::ConfigKind;
-use millrace_client::schemas::RecordPart;
-use millrace_client::{
-    ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, KeyQuery, StartPosition,
-    TopicPartition,
-};
-use millrace_command_support::failure::Failure;
-use millrace_model::special_timestamps::LATEST;
+use millrace_client::admin::erasures::PlannedTopic;
+use millrace_client::schemas::SchemaFailure;
+use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
 use millrace_model::{ErrorCode, Offset};
 
-/// The records of one key in one partition.
-pub struct KeyRecords {
-    pub records: u64,
+use super::judge::{Doubt, Judges, Verdict, schema_header};
+use super::read::{self, Offsets, read_topic};
+
+/// The header that names the topic of a dead letter's original. A letter of a letter has it twice.
+const SOURCE_HEADER: &str = "__dlq.errors.topic";
+
+/// The most different keys that a search keeps in memory.
+const MAX_FOUND_KEYS: usize = 2_000_000;
+
+/// The search in one topic. It can go on when the topic has grown.
+#[derive(Default)]
+pub struct Search {
+    pub topic: String,
+    /// Whether each record is judged by the topic that it was copied from.
+    has_dead_letters: bool,
+    read_to: Offsets,
+    /// The matching records, by the bytes of their keys.
+    pub found: BTreeMap<Bytes, Found>,
+    /// The bytes in `found` that other records have too.
+    pub shared: BTreeSet<Bytes>,
+    /// The number of records with each doubt, and the partition and offset of the first one.
+    pub doubts: BTreeMap<Doubt, (u64, i32, Offset)>,
+    /// Whether a record names the schema of its key in a header.
+    pub has_headers: bool,
+    /// The source topic and the schema header of the first record. Beside the key, they alone decide a verdict.
+    first_context: Option<(Option<String>, Option<Bytes>)>,
+    has_other_context: bool,
+    /// Whether `found` has bytes for which the earlier records have not been checked.
+    has_new_keys: bool,
+    is_overfull: bool,
+}
+
+/// The matching records with the same bytes as their key.
+#[derive(Default)]
+pub struct Found {
+    /// The numbers of the given keys that they match.
+    pub keys: Vec<usize>,
+    pub partitions: Vec<(i32, Records)>,
+    /// The header that names the schema of the key.
+    pub header: Option<Bytes>,
+}
+
+/// Some records of one partition.
+#[derive(Clone, Copy)]
+pub struct Records {
+    pub count: u64,
     pub first: Offset,
     pub last: Offset,
-    /// How many of them name the schema of their key in a header.
-    pub with_schema_header: u64,
 }
 
-/// By topic, place of the key, and partition.
-pub type Findings<'a> = BTreeMap<(&'a str, usize, i32), KeyRecords>;
-
-/// The first place of each key among the options.
-pub type Places<'a> = BTreeMap<&'a [u8], usize>;
-
-pub fn places_of(keys: &[Bytes]) -> Places<'_> {
-    keys.iter().enumerate().rev().map(|(place, key)| (key.as_ref(), place)).collect()
+/// Why a topic could not be searched.
+pub struct SearchError {
+    pub reason: String,
+    /// The user lacks the Read permission.
+    pub is_denied: bool,
 }
 
-/// Finds the committed records of the keys. Unless it `needs_all`, it passes over topics that it may not read.
-/// Also returns whether it has read all.
-pub async fn find<'a>(
-    cluster: &ClusterClient,
-    topics: &'a [String],
-    keys: &[Bytes],
-    needs_all: bool,
-) -> Result<(Findings<'a>, bool), Failure> {
-    let places = places_of(keys);
-    let mut findings = Findings::new();
-    let mut has_read_all = true;
-    for topic in topics {
-        let mut note = |record: &ConsumerRecord| {
-            let Some(place) = record.key.as_deref().and_then(|key| places.get(key)) else { return };
-            let first = record.offset;
-            let new = KeyRecords { records: 0, first, last: first, with_schema_header: 0 };
-            let found = findings.entry((topic, *place, record.partition)).or_insert(new);
-            found.records += 1;
-            found.last = record.offset;
-            found.with_schema_header += u64::from(RecordPart::Key.schema_header(record).is_some());
-        };
-        // Without an index, each look-up reads the whole topic.
-        let searched = if places.len() == 1 || Box::pin(has_index(cluster, topic)).await {
-            Box::pin(look_up(cluster, topic, &places, &mut note)).await
+impl From<ClientError> for SearchError {
+    fn from(error: ClientError) -> SearchError {
+        let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
+        let reason = if is_denied {
+            "that needs the Read permission on the topic".to_owned()
         } else {
-            Box::pin(read_topic(cluster, topic, true, &mut BTreeMap::new(), &mut note)).await
+            error.to_string()
         };
-        match searched {
-            Ok(()) => {}
-            Err(error)
-                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !needs_all =>
-            {
-                has_read_all = false;
-                eprintln!(
-                    "WARN: the records of {topic} are not shown, because that requires the Read \
-                     permission on the topic."
-                );
-            }
-            Err(error) => {
-                return Err(Failure::new(format!(
-                    "cannot search {topic}: {error}\nNothing was erased; --no-search starts the \
-                     erasure without a search."
-                )));
-            }
-        }
+        SearchError { reason, is_denied }
     }
-    Ok((findings, has_read_all))
 }
 
-async fn has_index(cluster: &ClusterClient, topic: &str) -> bool {
-    let settings = cluster.describe_configs(ConfigKind::Topic, topic).await.unwrap_or_default();
-    let index = settings.into_iter().find(|setting| setting.name == "millrace.key.index");
-    index.and_then(|index| index.value).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-}
-
-async fn look_up(
-    cluster: &ClusterClient,
-    topic: &str,
-    places: &Places<'_>,
-    note: &mut dyn FnMut(&ConsumerRecord),
-) -> Result<(), ClientError> {
-    for key in places.keys() {
-        let mut history = cluster.key_history(&KeyQuery::new(topic, key.to_vec())).await?;
-        while let Some(page) = history.next_page().await? {
-            page.iter().for_each(&mut *note);
-        }
+impl From<SchemaFailure> for SearchError {
+    fn from(error: SchemaFailure) -> SearchError {
+        SearchError { reason: format!("cannot get the schema of a key: {error}"), is_denied: false }
     }
-    Ok(())
 }
 
-/// Reads the records of each partition from its offset in `read_to` on, and moves that to the end.
-pub async fn read_topic(
-    cluster: &ClusterClient,
-    topic: &str,
-    read_committed: bool,
-    read_to: &mut BTreeMap<i32, Offset>,
-    note: &mut dyn FnMut(&ConsumerRecord),
-) -> Result<(), ClientError> {
-    let partitions = cluster.fetch_topic(topic, false).await?.partitions;
-    let partitions = Vec::from_iter(partitions.iter().map(|one| (topic.to_owned(), one.index)));
-    let ends = cluster.list_offsets(&partitions, LATEST, read_committed).await;
-    for partition in &partitions {
-        let (end, _) = ends
-            .get(partition)
-            .ok_or(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message: None })?;
-        let from = read_to.get(&partition.1).copied();
-        let start = from.map_or(StartPosition::Earliest, StartPosition::At);
-        let range = PartitionRange { start, end: *end, read_committed };
-        Box::pin(range.read(cluster, partition, note)).await?;
-        read_to.insert(partition.1, *end);
+impl Records {
+    pub fn add(&mut self, other: Records) {
+        self.count += other.count;
+        self.first = self.first.min(other.first);
+        self.last = self.last.max(other.last);
     }
-    Ok(())
 }
 
-/// Some records of a partition.
-pub struct PartitionRange {
-    pub start: StartPosition,
-    pub end: Offset,
-    pub read_committed: bool,
-}
+impl Search {
+    pub fn new(topic: &str, has_dead_letters: bool) -> Search {
+        Search { topic: topic.to_owned(), has_dead_letters, ..Search::default() }
+    }
 
-impl PartitionRange {
-    /// Hands each record to `note`. It fails if the leader sends nothing for a request's timeout.
-    pub async fn read(
-        &self,
+    /// Has the brokers search the committed records for these bytes, so that only the later ones are left to read.
+    pub async fn look_up(
+        &mut self,
         cluster: &ClusterClient,
-        partition: &TopicPartition,
-        note: &mut dyn FnMut(&ConsumerRecord),
+        judges: &mut Judges<'_>,
+        keys: &BTreeSet<Bytes>,
+    ) -> Result<(), SearchError> {
+        let topic = self.topic.clone();
+        let stable = read::ends(cluster, &topic, true).await?;
+        let mut note = |record: &ConsumerRecord| {
+            if stable.get(&record.partition).is_some_and(|end| record.offset < *end) {
+                self.note(record, judges);
+            }
+        };
+        for key in keys {
+            Box::pin(read::look_up(cluster, &topic, key, &mut note)).await?;
+        }
+        self.read_to = stable;
+        Ok(())
+    }
+
+    /// Reads the records that are left, up to the ends of an `order`, or else to the high watermarks.
+    pub async fn read(
+        &mut self,
+        cluster: &ClusterClient,
+        judges: &mut Judges<'_>,
+        order: Option<&PlannedTopic>,
+    ) -> Result<(), SearchError> {
+        let topic = self.topic.clone();
+        let ends = match order {
+            Some(order) => (0..).zip(order.ends.iter().map(|(_, end)| *end)).collect(),
+            None => read::ends(cluster, &topic, false).await?,
+        };
+        loop {
+            let mut read_to = self.read_to.clone();
+            let mut note = |record: &ConsumerRecord| self.note(record, judges);
+            let read = Box::pin(read_topic(cluster, &topic, &mut read_to, &ends, &mut note)).await;
+            self.read_to = read_to;
+            read?;
+            let mut has_learned = false;
+            for judge in judges.values_mut() {
+                has_learned |= Box::pin(judge.learn(cluster)).await?;
+            }
+            if !has_learned {
+                break;
+            }
+            *self = Search::new(&topic, self.has_dead_letters);
+        }
+        if self.is_overfull {
+            let reason = format!("over {MAX_FOUND_KEYS} different keys match; use longer prefixes");
+            return Err(SearchError { reason, is_denied: false });
+        }
+        if self.has_new_keys && self.has_other_context {
+            Box::pin(self.find_shared(cluster, judges)).await?;
+        }
+        self.has_new_keys = false;
+        Ok(())
+    }
+
+    /// The numbers of the given keys that a record has.
+    pub fn matched_keys(&self) -> impl Iterator<Item = usize> {
+        self.found.values().flat_map(|found| found.keys.iter().copied())
+    }
+
+    /// Reads the topic again, for the other records with bytes that were found after them.
+    async fn find_shared(
+        &mut self,
+        cluster: &ClusterClient,
+        judges: &mut Judges<'_>,
     ) -> Result<(), ClientError> {
-        let (topic, index) = partition;
-        let PartitionRange { start, end, read_committed } = *self;
-        let clock = &cluster.host().clock;
-        let out_of_range = Some(StartPosition::Earliest);
-        let options =
-            ConsumerOptions { out_of_range, read_committed, ..ConsumerOptions::default() };
-        let mut consumer = Consumer::new(cluster, options);
-        let mut next = consumer.assign(topic, *index, start).await?;
-        let limit = cluster.request_timeout();
-        let mut deadline = clock.now() + limit;
-        while next < end {
-            consumer.poll().await?.iter().filter(|record| record.offset < end).for_each(&mut *note);
-            let reached = consumer.position(topic, *index).map_or(next, |(offset, _)| offset);
-            if reached > next {
-                next = reached;
-                deadline = clock.now() + limit;
-            } else if clock.now() >= deadline {
-                let doing = format!("reading {topic}-{index} from offset {next} to {end}");
-                return Err(ClientError::Timeout { limit_ms: limit.as_millis(), doing });
+        let (topic, ends) = (self.topic.clone(), self.read_to.clone());
+        let mut note = |record: &ConsumerRecord| {
+            if let Some((key, _)) =
+                record.key.as_ref().and_then(|key| self.found.get_key_value(key))
+                && !matches!(self.verdict(record, judges).0, Verdict::Match(_))
+            {
+                self.shared.insert(key.clone());
+            }
+        };
+        read_topic(cluster, &topic, &mut Offsets::new(), &ends, &mut note).await
+    }
+
+    /// The verdict on a record, and the erased topic that it belongs to.
+    fn verdict<'a>(
+        &self,
+        record: &ConsumerRecord,
+        judges: &mut Judges<'a>,
+    ) -> (Verdict, Option<&'a str>) {
+        let erased = |name: &str| judges.get_key_value(name).map(|(name, _)| *name);
+        let source = if self.has_dead_letters {
+            let named = record.headers.iter().filter(|(name, _)| name == SOURCE_HEADER);
+            named.filter_map(|(_, topic)| str::from_utf8(topic.as_deref()?).ok()).find_map(erased)
+        } else {
+            erased(&self.topic)
+        };
+        let judge = source.and_then(|source| judges.get_mut(source));
+        (judge.map_or(Verdict::Other, |judge| judge.verdict(record)), source)
+    }
+
+    fn note(&mut self, record: &ConsumerRecord, judges: &mut Judges<'_>) {
+        let Some(key) = record.key.as_deref() else { return };
+        let (verdict, source) = self.verdict(record, judges);
+        let header = schema_header(record);
+        self.has_headers |= header.is_some();
+        let (first_source, first_header) = (self.first_context)
+            .get_or_insert_with(|| (source.map(str::to_owned), header.cloned()));
+        self.has_other_context |=
+            (first_source.as_deref(), first_header.as_ref()) != (source, header);
+        match verdict {
+            Verdict::Match(keys) => return self.note_match(record, key, keys),
+            Verdict::Other => {}
+            Verdict::Unclear(doubt) => {
+                self.doubts.entry(doubt).or_insert((0, record.partition, record.offset)).0 += 1;
             }
         }
-        Ok(())
+        if let Some((key, _)) = self.found.get_key_value(key) {
+            self.shared.insert(key.clone());
+        }
+    }
+
+    fn note_match(&mut self, record: &ConsumerRecord, key: &[u8], keys: Vec<usize>) {
+        if !self.found.contains_key(key) {
+            self.is_overfull |= self.found.len() >= MAX_FOUND_KEYS;
+            if self.is_overfull {
+                return;
+            }
+            // The bytes of the record would keep the whole response in memory.
+            let header = schema_header(record).map(|header| Bytes::copy_from_slice(header));
+            self.found.insert(Bytes::copy_from_slice(key), Found { header, ..Found::default() });
+            self.has_new_keys = true;
+        }
+        let Some(found) = self.found.get_mut(key) else { return };
+        for number in keys {
+            if !found.keys.contains(&number) {
+                found.keys.push(number);
+            }
+        }
+        let one = Records { count: 1, first: record.offset, last: record.offset };
+        match found.partitions.iter_mut().rfind(|(index, _)| *index == record.partition) {
+            Some((_, records)) => records.add(one),
+            None => found.partitions.push((record.partition, one)),
+        }
     }
 }

@@ -113,8 +113,8 @@ fn words(reason: WaitReason) -> (&'static str, &'static str) {
     match reason {
         WaitReason::Erasing => (
             "erasing",
-            "A running broker also waits for open transactions; if it cannot erase a replica, its \
-             log says which one.",
+            "A running broker also waits for open transactions, and for damaged directories that \
+             are set aside, which `millrace doctor` lists. Its log says what it cannot erase.",
         ),
         WaitReason::Offline => ("offline", MOVE),
         WaitReason::Unregistered => ("not registered", MOVE),

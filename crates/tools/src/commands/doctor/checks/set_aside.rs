@@ -74,9 +74,9 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
         "repaired" => (Severity::Note, "a repair replaced this copy", READ),
         "unerased" => (
             Severity::Warning,
-            "a repair replaced this copy, which may still have erased keys",
-            "remove the directory, unless a second node was also faulty and its last records are \
-             missing; to read the records, run this on the broker's machine",
+            "the partition may lack records of this copy, which may still have erased keys",
+            "if the partition lacks records, produce those again that are not erased; then remove \
+             the directory; to read the records, run this on the broker's machine",
         ),
         "doubtful" => (
             Severity::Note,
