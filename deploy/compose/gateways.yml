@@ -11,7 +11,7 @@
 #   GATEWAY_HOSTS    more host names that callers of the HTTP gateway and the schema registry may use
 #   GATEWAY_ORIGINS  the web sites whose pages may call the HTTP gateway and the registry, such as http://localhost:5173
 #   MQTT_ROUTES      the Kafka topics for MQTT messages, as FILTER:TOPIC,FILTER:TOPIC
-#   MQTT_RETAINED    the Kafka topics from which new subscribers receive retained messages
+#   MQTT_RETAINED    the Kafka topics in which Kafka producers can set retained messages too; devices need no entry here
 
 x-environment: &environment
   # The addresses of the listener HOST do not work inside a container.

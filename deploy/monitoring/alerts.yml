@@ -292,3 +292,9 @@ groups:
         annotations:
           summary: 'Hanging transactions block consumers of {{ $value }} partitions on {{ $labels.instance }}.'
           action: '`millrace doctor` lists the partitions, and `millrace txn explain TOPIC-PARTITION` shows how to abort the transactions.'
+      - alert: MillraceMqttMessagesRejected
+        expr: sum by (cluster) (increase(millrace_gateway_rejected_messages_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'MQTT messages were stored in the topic millrace-mqtt-rejected, because they have no route, or are invalid or too large.'
+          action: 'Read the reasons with `millrace consume millrace-mqtt-rejected --from-beginning --property print.headers=true`. Correct the route or the device before retention deletes the messages.'

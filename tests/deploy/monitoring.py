@@ -57,6 +57,7 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "GroupFallingBehind": [("group_lag_records", "50000", "10000+100")],
     "GroupStalled": [("group_lag_records", "500", "500"), ("group_committed_offset", "7+1", "7")],
     "QueueFallingBehind": [("share_lag_records", "50000", "10000+100")],
+    "MqttMessagesRejected": [("gateway_rejected_messages_total", "7", "7+1")],
     "DeadLettersStuck": [("share_pending_dead_letters", "5", "5"), ("share_dead_letters_total", "7+1", "7")],
     "GroupsRebalancing": [('groups{state="preparing_rebalance"}', "0", "1"), ('groups{state="stable"}', "1", "0")],
     "GroupLagNotShown": [('left_out{of="group_lags"}', "0", "1"), ('left_out{of="topics"}', "1", "0")],

@@ -11,9 +11,9 @@ from processes import free_port, output_of, until
 from single_broker import BINARY, Broker
 
 PASSWORD = "sesame"
-# `meter` and `other` may write to all topics but `secret`; `panel` may read `state`; `nobody` may do nothing.
-USERS = ("admin", "meter", "other", "panel", "nobody")
-TOPICS = ("readings", "state", "secret", "small", "faults", "kept")
+# `meter` and `other` may write to all topics but `secret`; `panel` may read `state`, and `viewer` `lamps`; `nobody` may do nothing.
+USERS = ("admin", "meter", "other", "panel", "viewer", "nobody")
+TOPICS = ("readings", "state", "secret", "small", "faults", "kept", "lamps")
 # These have routes, and single cases create them.
 MISSING_TOPICS = ("bulk", "later", "missing", "lone", "tardy")
 # No case creates the topic `never`.
@@ -75,9 +75,10 @@ class MqttCluster:
         allowed = " ".join(f"--topic {topic}" for topic in TOPICS if topic != "secret")
         self.command(f"acls --add --allow-principal User:meter --allow-principal User:other --operation Write {allowed}")
         self.command("acls --add --allow-principal User:panel --operation Read --topic state")
+        self.command("acls --add --allow-principal User:viewer --operation Read --topic lamps")
         options = {"small": "--config max.message.bytes=2000", "kept": "--config cleanup.policy=compact"}
         for topic in TOPICS:
-            self.command(f"topics --create --topic {topic} --partitions {3 if topic in ('faults', 'kept') else 1} {options.get(topic, '')}")
+            self.command(f"topics --create --topic {topic} --partitions {3 if topic in ('faults', 'kept', 'lamps') else 1} {options.get(topic, '')}")
         # Each broker has applied the ACLs once it takes a message.
         for node in self.brokers:
             until(f"gateway {node} takes a message", lambda: self.mosquitto(node, "-t", "faults/first", "-m", "0").returncode == 0)
@@ -104,9 +105,9 @@ class MqttCluster:
         for port in self.client_ports.values():
             until("the broker has the ACL", lambda: rule in self.command(f"acls --bootstrap-server 127.0.0.1:{port} --list"))
 
-    def read(self, topic: str, prefix: str = "") -> list[list[str]]:
-        """Headers, key and value of each record whose key begins with `prefix`."""
-        total = sum(int(line.split(":")[2]) for line in self.command(f"get-offsets --topic {topic}").split())
+    def read(self, topic: str, prefix: str = "", erased: int = 0) -> list[list[str]]:
+        """Headers, key and value of each record whose key begins with `prefix`. The topic has lost `erased` records."""
+        total = sum(int(line.split(":")[2]) for line in self.command(f"get-offsets --topic {topic}").split()) - erased
         if not total:
             return []
         printed = self.command(f"consume --topic {topic} --from-beginning --max-messages {total} "

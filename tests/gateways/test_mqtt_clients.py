@@ -21,7 +21,7 @@ def start_open_broker(folder: Path, listener: str, settings: dict[str, object]) 
 
 def test_a_default_bridge_of_mosquitto_carries_messages_both_ways_without_an_echo(tmp_path: Path) -> None:
     cloud, site = free_port(), free_port()
-    broker = start_open_broker(tmp_path, f"mqtt://127.0.0.1:{cloud}", {"millrace.gateway.mqtt.retained.topics": "mqtt"})
+    broker = start_open_broker(tmp_path, f"mqtt://127.0.0.1:{cloud}", {})
     settings, log = tmp_path / "mosquitto.conf", tmp_path / "mosquitto.log"
     settings.write_text(f"listener {site} 127.0.0.1\nallow_anonymous true\nconnection cloud\naddress 127.0.0.1:{cloud}\ntopic # both 1\n")
 

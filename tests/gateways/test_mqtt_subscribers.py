@@ -1,5 +1,5 @@
 """Subscriptions and retained messages. A case shows that a message does not come by a later one that does."""
-import socket
+from contextlib import closing
 from itertools import count
 
 import pytest
@@ -8,14 +8,16 @@ from paho.mqtt.enums import MQTTProtocolVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
+import mqtt_wire
 from mqtt_cluster import NOT_AUTHORIZED, Device, MqttCluster, connect_packet
 from processes import until
 
 
 def retained(mqtt: MqttCluster, wanted: str, node: int = 1) -> list[tuple[str, str]]:
     """What a new subscriber gets at once."""
-    device = Device.subscribed(mqtt, wanted, "kept/end", node=node)
-    assert device.publish("kept/end", "end") == 0
+    end = wanted.split("/")[0] + "/end"
+    device = Device.subscribed(mqtt, wanted, end, node=node)
+    assert device.publish(end, "end") == 0
     device.hear("end")
     device.leave()
     assert all(message.retain for message in device.messages[:-1])
@@ -51,13 +53,15 @@ def test_a_request_keeps_its_properties_and_a_subscription_can_end(mqtt: MqttClu
     device.leave()
 
 
-def test_the_newest_retained_message_greets_a_subscriber_until_it_is_cleared(mqtt: MqttCluster) -> None:
-    device = Device.subscribed(mqtt, "kept/lamp/#")
+@pytest.mark.parametrize("topic", ["kept", "lamps"])
+def test_the_newest_retained_message_greets_a_subscriber_until_it_is_cleared(mqtt: MqttCluster, topic: str) -> None:
+    """Only `kept` is in retained.topics."""
+    device = Device.subscribed(mqtt, f"{topic}/lamp/#")
     for name, value in [("a", "old"), ("a", "new"), ("b", "on"), ("b", ""), ("c", "on")]:
-        assert device.publish(f"kept/lamp/{name}", value, retain=True) == 0
-    assert device.publish("kept/lamp/d", "passing") == 0
+        assert device.publish(f"{topic}/lamp/{name}", value, retain=True) == 0
+    assert device.publish(f"{topic}/lamp/d", "passing") == 0
     for node in (1, 2):
-        assert retained(mqtt, "kept/lamp/+", node) == [("kept/lamp/a", "new"), ("kept/lamp/c", "on")]
+        assert retained(mqtt, f"{topic}/lamp/+", node) == [(f"{topic}/lamp/a", "new"), (f"{topic}/lamp/c", "on")]
     device.hear("passing")
     assert not any(message.retain for message in device.messages)
     device.leave()
@@ -130,17 +134,24 @@ def test_a_revoked_right_ends_only_the_subscribers_of_that_user(mqtt: MqttCluste
 
 
 def test_a_subscriber_that_does_not_read_costs_only_itself(mqtt: MqttCluster) -> None:
-    with socket.create_connection(("127.0.0.1", mqtt.ports[2]), 60) as slow:
-        slow.sendall(connect_packet("slow", "admin") + b"\x82\x0b\0\1\0\6bulk/#\1")
-        assert slow.makefile("rb").read(9) == b"\x20\2\0\0\x90\3\0\1\1"
+    """With QoS 0 it loses messages. With QoS 1 it is disconnected, and has no gap before that."""
+    lossy, ended = (mqtt_wire.Device(mqtt.ports[2], connect=connect_packet(f"slow-{qos}", "admin")).subscribe("bulk/#", qos=qos) for qos in (0, 1))
+    with closing(lossy), closing(ended):
         mqtt.command("topics --create --topic bulk --replication-factor 1 --config min.insync.replicas=1")
         quick = Device.subscribed(mqtt, "bulk/#", node=2)
         for number in range(50):
-            assert quick.publish("bulk/dump", "x" * 900_000) == 0
+            assert quick.publish("bulk/dump", f"{number:<900000}") == 0
             until("the message", lambda: len(quick.messages) > number, pause=0.005)
         until("the slow one loses messages", lambda: "does not keep up, so it loses" in mqtt.log(2))
         assert not quick.farewells
         quick.leave()
+        while int(lossy.message()[1]) < 49:
+            pass
+        numbers = []
+        with pytest.raises(ConnectionError):
+            while True:
+                numbers.append(int(ended.message()[1]))
+        assert numbers == list(range(len(numbers))) and len(numbers) < 50
 
 
 def test_a_subscription_follows_a_topic_that_is_created_widened_and_replaced(mqtt: MqttCluster) -> None:

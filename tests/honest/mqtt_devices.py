@@ -30,9 +30,9 @@ def broker(folder: Path, settings: Mapping[str, object] = {}, may_drop: bool = F
             mosquitto.kill()
             mosquitto.wait()
         return
-    gateway = {"listener": f"mqtt://127.0.0.1:{port}", "routes": "#:mqtt", "retained.topics": "mqtt"}
+    gateway = {"listener": f"mqtt://127.0.0.1:{port}", "routes": "#:mqtt"}
     with running(SmallNode(folder, {**{f"millrace.gateway.mqtt.{name}": value for name, value in gateway.items()}, **settings})) as node:
-        node.create("mqtt", 3, cleanup_policy="compact")
+        node.create("mqtt", 3)
         until("the gateway listens", lambda: "the MQTT gateway is at" in Path(node.folder, "output").read_text())
         yield port
         dropped = node.metric('gateway_dropped_messages_total{protocol="mqtt"}')
@@ -72,10 +72,10 @@ def mqtt_devices_on_slow_links_get_their_firmware(folder: Path) -> str:
 
 
 def mqtt_subscriber_slower_than_its_stream_stays_connected(folder: Path) -> str:
-    """Both brokers drop messages for it: Mosquitto the newest, and Millrace the oldest."""
+    """It has QoS 0. Both brokers drop messages for it: Mosquitto the newest, and Millrace the oldest."""
     count, has_ended = 3000, threading.Event()
     with broker(folder, may_drop=True) as port, ThreadPoolExecutor(1) as thread:
-        panel, sensor, numbers = Device(port).subscribe("stream", qos=1), Device(port), []
+        panel, sensor, numbers = Device(port).subscribe("stream"), Device(port), []
 
         def send_stream() -> None:
             sensor.publish([("stream", b"%4000d" % number) for number in range(count)])

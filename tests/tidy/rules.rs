@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::Tree;
 
 /// Each prefix, and the document that defines its rules as a numbered list.
-pub const LISTS: [(&str, &str); 11] = [
+pub const LISTS: [(&str, &str); 12] = [
     ("REPL", "crates/replication/PROTOCOL.md"),
     ("TXN", "crates/coordinator/TRANSACTIONS.md"),
     ("QUEUE", "crates/queue/QUEUES.md"),
@@ -17,6 +17,7 @@ pub const LISTS: [(&str, &str); 11] = [
     ("CRYPT", "crates/host/ENCRYPTION.md"),
     ("MIRROR", "crates/mirror/MIRRORS.md"),
     ("GATE", "crates/gateway/HTTP.md"),
+    ("MQTT", "crates/gateway/MQTT.md"),
     ("SCHEMA", "crates/schemas/REGISTRY.md"),
 ];
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::BoxFuture;
 use millrace_command_support::failure::Failure;
 use millrace_config::{Config, Settings};
+use millrace_data_path::api::common::mqtt_topics;
 use millrace_data_path::node::Node;
 use millrace_data_path::telemetry::GatewayCounts;
 use millrace_gateway::{
@@ -144,6 +145,7 @@ fn counts(protocol: &'static str, gateway: &Serving) -> GatewayCounts {
         written_records: read(&counters.written_records),
         failed_records: read(&counters.failed_records),
         dropped_messages: read(&counters.dropped_messages),
+        rejected_messages: read(&counters.rejected_messages),
         slow_subscribers: read(&counters.slow_subscribers),
     }
 }
@@ -168,6 +170,14 @@ impl Brokers for OwnBroker {
 
     fn answer_gateways(&self, answerer: Answerer) {
         self.1.mqtt_claims.get_or_init(|| answerer);
+    }
+
+    fn store_rejected(&self, batch: Vec<u8>) -> Option<BoxFuture<'static, Result<(), String>>> {
+        let storing = mqtt_topics::store_rejected(self.1.clone(), batch.into());
+        let task = self.1.host.tasks.spawn(Box::pin(storing));
+        Some(Box::pin(async {
+            task.await.unwrap_or_else(|_| Err("the broker is stopping".to_owned()))
+        }))
     }
 
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String> {

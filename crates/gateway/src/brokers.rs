@@ -37,6 +37,12 @@ pub trait Brokers: Send + Sync {
     /// Has `answerer` answer what other gateways ask by [`Brokers::ask_gateways`].
     fn answer_gateways(&self, _answerer: Answerer) {}
 
+    /// Appends a batch to the topic for rejected MQTT messages in the broker's name, and waits until all
+    /// in-sync replicas have it. `None` outside a broker.
+    fn store_rejected(&self, _batch: Vec<u8>) -> Option<BoxFuture<'static, Result<(), String>>> {
+        None
+    }
+
     /// An ACL by host that could give `principal` more rights through a gateway than at `address`,
     /// which is `None` if a proxy hides it.
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String>;

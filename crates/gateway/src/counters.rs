@@ -17,6 +17,8 @@ pub struct Counters {
     pub failed_records: AtomicU64,
     /// MQTT messages and wills that were given up.
     pub dropped_messages: AtomicU64,
+    /// MQTT messages that were stored in the topic for rejected messages.
+    pub rejected_messages: AtomicU64,
     /// MQTT subscribers that were disconnected because they fell behind.
     pub slow_subscribers: AtomicU64,
 }

@@ -1,7 +1,8 @@
 //! Access by HTTP and MQTT, and the port of the schema registry.
 //!
 //! **A gateway has no rights of its own.** It is a Kafka client with the login of its caller, so the
-//! brokers' ACLs, quotas and audit log apply. It reports success only for a record that all in-sync
+//! brokers' ACLs, quotas and audit log apply. Only rejected MQTT messages are written in the
+//! broker's name. It reports success only for a record that all in-sync
 //! replicas have. It learns about the cluster only through [`Brokers`].
 //!
 //! A connection passes `socket` (limits, TLS) and is served by `http` or `mqtt`. Both turn a

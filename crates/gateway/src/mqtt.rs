@@ -2,12 +2,12 @@
 //!
 //! `greeting` reads the CONNECT and logs in. Then `connection` runs: `inbox` cuts packets within the
 //! memory budget, `wire` decodes them, the pure `device` and its `window` decide, and `courier` hands
-//! messages to the user's producer.
+//! messages to the user's producer. It also writes the `copies` of retained messages, and the `rejected` ones.
 //!
 //! In the other direction, one `feed` reads each topic. Its `audience` puts each `publication` into the
 //! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and puts it into the `outbox`.
 //! `history` loads the `retained` messages beside the feed.
-//! The rules and limits are in `docs/reference/mqtt.md`.
+//! The rules and limits are in `docs/reference/mqtt.md`, and the design of the built-in topics in `MQTT.md`.
 
 mod absences;
 mod allowance;
@@ -16,6 +16,7 @@ mod budget;
 mod certificates;
 mod client_ids;
 mod connection;
+mod copies;
 mod courier;
 mod device;
 mod feed;
@@ -36,6 +37,7 @@ mod page;
 mod place;
 mod publication;
 mod reason;
+mod rejected;
 mod retained;
 mod rights;
 mod routes;
@@ -63,10 +65,12 @@ use budget::Budget;
 use certificates::Certificates;
 use client_ids::ClientIds;
 use connection::Connection;
+use copies::Copies;
 use feed::Feed;
 use gateway::Gateway;
 use hub::Hub;
 use limits::{DEFAULT_PACKET_BYTES, MAX_DELAYED_WILLS, MAX_LONE_WRITES, MAX_PACKET_BYTES};
+use rejected::Pace;
 use rights::Rights;
 use routes::{ROUTES, Routes};
 use websocket::Origins;
@@ -128,6 +132,8 @@ pub async fn serve(frame: Frame, settings: Settings) {
         hub: Hub::new(&settings.routes, &logins),
         absences: Absences::default(),
         rights: Rights::default(),
+        copies: Copies::new(&settings.routes, &settings.retained_topics),
+        rejection_pace: Pace::default(),
         certificates: settings.certificates,
         origins: settings.origins,
         tls,
@@ -140,8 +146,7 @@ pub async fn serve(frame: Frame, settings: Settings) {
         delayed_wills: Semaphore::new(MAX_DELAYED_WILLS),
     });
     for topic in gateway.hub.audiences.keys() {
-        let retains = settings.retained_topics.contains(topic);
-        tasks.spawn(Feed::new(gateway.clone(), topic.clone(), retains).run());
+        tasks.spawn(Feed::new(gateway.clone(), topic.clone()).run());
     }
     loop {
         let stream = socket.next().await;

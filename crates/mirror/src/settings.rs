@@ -267,7 +267,7 @@ impl Settings {
 /// Whether a topic holds the state of its cluster or of a mirror.
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
-        || [CLUSTER_METADATA, KAFKAS_TIERS].contains(&name)
+        || [CLUSTER_METADATA, KAFKAS_TIERS, millrace_model::mqtt_topics::REJECTED].contains(&name)
         || name.starts_with(TOPIC_PREFIX)
 }
 

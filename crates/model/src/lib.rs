@@ -15,6 +15,7 @@ pub mod limits;
 pub mod liveness;
 mod matched;
 mod mirror;
+pub mod mqtt_topics;
 mod number;
 mod planted;
 mod principal;

@@ -113,7 +113,6 @@ gateways:
   mqtt:
     enabled: false
     # Each route is MQTT_FILTER:KAFKA_TOPIC. A message takes the first route that matches.
-    # To deliver retained messages, list their Kafka topics in millrace.gateway.mqtt.retained.topics in `config`.
     routes: ["#:mqtt"]
 
 # The object store for tiered storage.

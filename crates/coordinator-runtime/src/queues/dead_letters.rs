@@ -110,12 +110,9 @@ impl SharePartition {
         let index = target.index;
         loop {
             let (batch, count) = self.pack(replica, letters, copies_records, max_bytes).await?;
-            let append = Kind::Append(Append { partition: encode_partition(target), batch });
-            let outcomes =
-                self.queues.while_led(target, |leader| self.queues.ask(leader, append)).await;
-            match outcomes.unwrap_or_default().first().map(error_of) {
-                Some(Ok(())) => return Ok(count),
-                Some(Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+            match self.queues.append_at_leader(target, batch).await {
+                Ok(()) => return Ok(count),
+                Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
                     if count > 1 || copies_records =>
                 {
                     if count == 1 {
@@ -124,12 +121,14 @@ impl SharePartition {
                     }
                     letters = &letters[..count.div_ceil(2)];
                 }
-                Some(Err(error @ ErrorCode::InvalidRecord)) => {
+                Err(error @ ErrorCode::InvalidRecord) => {
                     let hint = "a compacted topic takes no dead letter without a key";
                     return Err(format!("its partition {index} returns {error}; {hint}"));
                 }
-                Some(Err(error)) => return Err(format!("its partition {index} returns {error}")),
-                None => return Err(format!("its partition {index} has no leader that responds")),
+                Err(ErrorCode::LeaderNotAvailable) => {
+                    return Err(format!("its partition {index} has no leader that responds"));
+                }
+                Err(error) => return Err(format!("its partition {index} returns {error}")),
             }
         }
     }
@@ -258,6 +257,16 @@ impl LetterBatch<'_> {
 }
 
 impl Queues {
+    /// Has the partition's leader append a batch in this node's name, and waits until it is committed.
+    ///
+    /// # Errors
+    /// The leader's error, or LEADER_NOT_AVAILABLE if no leader responds.
+    pub async fn append_at_leader(&self, id: PartitionId, batch: Bytes) -> Result<(), ErrorCode> {
+        let append = Kind::Append(Append { partition: encode_partition(id), batch });
+        let outcomes = self.while_led(id, |leader| self.ask(leader, append)).await;
+        outcomes.unwrap_or_default().first().map_or(Err(ErrorCode::LeaderNotAvailable), error_of)
+    }
+
     /// Handles Append as the leader of a dead-letter partition.
     pub(super) async fn answer_append(&self, append: Append) -> Option<Vec<Outcome>> {
         let id = decode_partition(append.partition.as_ref())?;

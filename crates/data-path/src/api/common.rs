@@ -6,6 +6,7 @@ pub mod errors;
 pub mod fields;
 pub mod internal;
 pub mod mirrors;
+pub mod mqtt_topics;
 pub mod partition_reader;
 pub mod rights;
 pub mod room;

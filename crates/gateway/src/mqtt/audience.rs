@@ -244,7 +244,7 @@ impl Member {
         if messages > 0 {
             self.counters.dropped_messages.fetch_add(messages as u64, Ordering::Relaxed);
             log_limited!(warn, "", client_id = ?short(&self.client_id),
-                "an MQTT subscriber does not keep up, so it loses its oldest messages; the topic still \
+                "an MQTT subscriber does not keep up, so it loses its oldest messages of QoS 0; the topic still \
                  has them; narrow its filters, or use a Kafka consumer");
         }
     }

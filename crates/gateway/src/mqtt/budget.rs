@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_host::Reservation;
 use millrace_model::Principal;
 
-use super::limits::{CONNECTION_BYTES, GATEWAY_BYTES, OWN_BYTES, USER_BYTES};
+use super::limits::{CONNECTION_BYTES, GATEWAY_BYTES, MAX_PACKET_BYTES, OWN_BYTES, USER_BYTES};
 
 /// The budget of one gateway, with the size of each user's share.
 pub struct Budget {
@@ -24,6 +24,11 @@ impl Budget {
         let user_bytes = (bytes / 2).max(least).min(USER_BYTES);
         let all = bytes.max(user_bytes + CONNECTION_BYTES).min(GATEWAY_BYTES);
         Budget { all: millrace_host::Budget::new(all), user_bytes }
+    }
+
+    /// The largest packet that a user's share holds.
+    pub fn largest_packet_bytes(&self) -> usize {
+        (self.user_bytes - 2 * CONNECTION_BYTES).min(MAX_PACKET_BYTES)
     }
 
     /// An empty account for a connection of `principal`.

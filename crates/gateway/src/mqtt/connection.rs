@@ -55,7 +55,6 @@ impl Connection {
         let assigned = connect.client_id.is_empty();
         let assigned = assigned.then(|| Arc::from(format!("auto-{:016x}", host.random.u64())));
         let client_id = assigned.clone().unwrap_or(connect.client_id);
-        let account = gateway.budget.open(&caller.principal);
         let (claim, turn) = gateway.client_ids.claim(Claimant {
             key: (caller.principal.as_str().to_owned(), client_id.to_string()),
             stamp: (host.clock.wall().get(), host.random.u64()),
@@ -69,11 +68,18 @@ impl Connection {
         device.output = wire::accept(version, gateway.max_packet_bytes, assigned);
         device.check_will();
         Connection {
-            inbox: Inbox::new(version, gateway.max_packet_bytes, input, account),
+            inbox: Inbox::new(
+                version,
+                gateway.max_packet_bytes,
+                input,
+                &gateway.budget,
+                &caller.principal,
+            ),
             writing: Writing::new(
                 gateway.clone(),
                 caller.clone(),
                 client_id.clone(),
+                version,
                 turn,
                 claim.barred.clone(),
             ),

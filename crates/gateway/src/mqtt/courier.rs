@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::ClientError;
+use millrace_client::{ClientError, SendResult};
 use millrace_host::log_limited;
 use millrace_model::ErrorCode;
+use millrace_model::mqtt_topics::REJECTED;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
+use super::copies::{Support, copy_of};
 use super::gateway::Gateway;
 use super::lane::{Outcome, Write, Writes};
 use super::limits::CREATION_PAUSES_MS;
+use super::rejected::Rejection;
+use super::wire::Version;
 use crate::logins::{Caller, LoginError};
 use crate::session::{Session, Writer};
 
@@ -25,6 +29,7 @@ pub struct Courier {
     pub gateway: Arc<Gateway>,
     pub caller: Arc<Caller>,
     pub client_id: Arc<str>,
+    pub version: Version,
     /// Takes the outcome of each message, by its serial. The window bounds their number.
     pub outcomes: UnboundedSender<(u64, Outcome)>,
 }
@@ -44,6 +49,13 @@ struct Destination {
     is_fallback: bool,
 }
 
+/// A retained message whose outcome is due when its copy is written too.
+struct Uncopied {
+    write: Write,
+    destination: Destination,
+    written: oneshot::Receiver<SendResult>,
+}
+
 impl Courier {
     /// Queues the messages, with the producer `held` if there is one. Each gets one outcome, now or
     /// later. Returns their topic and their producer.
@@ -52,34 +64,61 @@ impl Courier {
         writes: Writes,
         mut held: Option<HeldWriter>,
     ) -> (Arc<str>, Option<HeldWriter>) {
-        let Writes { topic, messages, is_alone } = writes;
-        let mut messages = messages.into_iter();
-        let rest = match self.gateway.logins.session(&self.caller).await {
+        let topic = writes.topic.clone();
+        match self.gateway.logins.session(&self.caller).await {
+            Ok(session) if *topic == *REJECTED => {
+                let rejections = writes.messages.into_iter().map(|write| {
+                    let topic = self.gateway.routes.target_of(&write.message.name).topic().cloned();
+                    Rejection::by_gateway(write, topic)
+                });
+                Box::pin(self.reject(&session, rejections.collect())).await;
+            }
             Ok(session) => {
-                let mut known = BTreeMap::new();
-                for write in messages.by_ref() {
-                    match self.destination(&session, &topic, &write.message.name, &mut known).await
-                    {
-                        Err(outcome) => self.report(write.serial, outcome),
-                        Ok(destination) if is_alone => {
-                            self.write_alone(&session, &destination, write).await
-                        }
-                        Ok(destination) => {
-                            let (_, writer) =
-                                held.get_or_insert_with(|| (session.clone(), session.writer()));
-                            if !self.write(writer, &destination, write).await {
-                                break;
-                            }
-                        }
+                let uncopied = self.write_all(&session, writes, &mut held).await;
+                if !uncopied.is_empty() {
+                    let (_, writer) =
+                        held.get_or_insert_with(|| (session.clone(), session.writer()));
+                    Box::pin(self.copy_all(&session, writer, &topic, uncopied)).await;
+                }
+            }
+            Err(error) => {
+                let outcome = match error {
+                    LoginError::Busy | LoginError::Unavailable(_) => Outcome::Failed,
+                    _ => Outcome::LoggedOut,
+                };
+                writes.messages.iter().for_each(|write| self.report(write.serial, outcome));
+            }
+        }
+        (topic, held)
+    }
+
+    /// Queues the messages, and returns those that need a copy.
+    async fn write_all(
+        &self,
+        session: &Arc<Session>,
+        Writes { topic, messages, is_alone }: Writes,
+        held: &mut Option<HeldWriter>,
+    ) -> Vec<Uncopied> {
+        let mut messages = messages.into_iter();
+        let mut known = BTreeMap::new();
+        let mut uncopied = Vec::new();
+        for write in messages.by_ref() {
+            match self.destination(session, &topic, &write.message.name, &mut known).await {
+                Err(outcome) => self.report(write.serial, outcome),
+                Ok(destination) if is_alone => {
+                    uncopied.extend(Box::pin(self.write_alone(session, destination, write)).await);
+                }
+                Ok(destination) => {
+                    let (_, writer) =
+                        held.get_or_insert_with(|| (session.clone(), session.writer()));
+                    if !self.write(writer, destination, write, &mut uncopied).await {
+                        break;
                     }
                 }
-                Outcome::Failed
             }
-            Err(LoginError::Busy | LoginError::Unavailable(_)) => Outcome::Failed,
-            Err(_) => Outcome::LoggedOut,
-        };
-        messages.for_each(|write| self.report(write.serial, rest));
-        (topic, held)
+        }
+        messages.for_each(|write| self.report(write.serial, Outcome::Failed));
+        uncopied
     }
 
     /// The route's topic, or the fallback topic if the former has been missing for some time.
@@ -138,53 +177,141 @@ impl Courier {
     async fn write(
         &self,
         writer: &Writer,
-        destination: &Destination,
-        Write { serial, message }: Write,
+        destination: Destination,
+        write: Write,
+        uncopied: &mut Vec<Uncopied>,
     ) -> bool {
+        let serial = write.serial;
         let outcomes = self.outcomes.clone();
         let subject = destination.clone();
-        let done = move |result: millrace_client::SendResult| {
-            let outcome = result.map_or_else(|error| judge(&subject, &error), |_| Outcome::Written);
-            outcomes.send((serial, outcome)).ok();
+        let (sender, written) =
+            self.needs_copy(&write, &destination).then(oneshot::channel).unzip();
+        let done = move |result: SendResult| match sender {
+            Some(sender) => drop(sender.send(result)),
+            None => {
+                let outcome =
+                    result.map_or_else(|error| judge(&subject, &error), |_| Outcome::Written);
+                outcomes.send((serial, outcome)).ok();
+            }
         };
-        let record = message.record(&self.caller.principal, &self.client_id);
+        let record = write.message.record(&self.caller.principal, &self.client_id);
         let Err(error) = writer.send(&destination.topic, record, done).await else {
+            uncopied.extend(written.map(|written| Uncopied { write, destination, written }));
             return true;
         };
-        let outcome = judge(destination, &error);
+        let outcome = judge(&destination, &error);
         self.report(serial, outcome);
         outcome == Outcome::Forbidden
     }
 
+    /// Writes a message in a batch of its own, so that a rejection is certain to be meant for it.
     async fn write_alone(
         &self,
         session: &Session,
-        destination: &Destination,
-        Write { serial, message }: Write,
-    ) {
-        let _turn = self.gateway.lone_writes.acquire().await;
-        let writer = session.own_writer();
+        destination: Destination,
+        write: Write,
+    ) -> Option<Uncopied> {
+        let turn = self.gateway.lone_writes.acquire().await;
         let (sender, receiver) = oneshot::channel();
-        let record = message.record(&self.caller.principal, &self.client_id);
-        let outcome =
+        let record = write.message.record(&self.caller.principal, &self.client_id);
+        let writer = session.own_writer();
+        let result =
             match writer.send(&destination.topic, record, |result| drop(sender.send(result))).await
             {
-                Err(error) => judge(destination, &error),
-                Ok(()) => match receiver.await {
-                    Ok(Ok(_)) => Outcome::Written,
-                    Ok(Err(error)) => judge(destination, &error),
-                    Err(_) => Outcome::Failed,
-                },
+                Err(error) => Err(Arc::new(error)),
+                Ok(()) => receiver.await.unwrap_or_else(|_| Err(producer_ended())),
             };
-        // The route's own topic may take the message once it exists.
-        let may_pass = destination.is_fallback && outcome == Outcome::Rejected;
-        self.report(serial, if may_pass { Outcome::NoTopic } else { outcome });
+        drop((writer, turn));
+        let outcome = match &result {
+            Ok(_) if self.needs_copy(&write, &destination) => {
+                let (sender, written) = oneshot::channel();
+                drop(sender.send(result));
+                return Some(Uncopied { write, destination, written });
+            }
+            Ok(_) => Outcome::Written,
+            Err(error) => match judge(&destination, error) {
+                // The route's own topic may take the message once it exists.
+                Outcome::Rejected if destination.is_fallback => Outcome::NoTopic,
+                Outcome::Rejected if write.message.cannot_be_refused(self.version) => {
+                    let rejection = Rejection::by_topic(write, destination.topic, error);
+                    self.reject(session, vec![rejection]).await;
+                    return None;
+                }
+                outcome => outcome,
+            },
+        };
+        self.report(write.serial, outcome);
+        None
     }
 
-    fn report(&self, serial: u64, outcome: Outcome) {
+    fn needs_copy(&self, write: &Write, destination: &Destination) -> bool {
+        write.message.retain
+            && !destination.is_fallback
+            && self.gateway.copies.topic_of(&destination.topic).is_some()
+    }
+
+    /// Queues the copy of each message once `topic` has accepted the message (MQTT-6).
+    async fn copy_all(
+        &self,
+        session: &Session,
+        writer: &Writer,
+        topic: &Arc<str>,
+        uncopied: Vec<Uncopied>,
+    ) {
+        let support = self.gateway.copies.support(&session.client).await.ok();
+        // Until all brokers know copies, subscribers get retained messages from the topic itself.
+        let without_copy = match support {
+            Some(Support::None | Support::Partial) => Outcome::Written,
+            Some(Support::Full) | None => Outcome::Failed,
+        };
+        let mut target = None;
+        for Uncopied { write: Write { serial, message }, destination, written } in uncopied {
+            let place = match written.await.unwrap_or_else(|_| Err(producer_ended())) {
+                Ok(place) => place,
+                Err(error) => {
+                    self.report(serial, judge(&destination, &error));
+                    continue;
+                }
+            };
+            if target.is_none() && support != Some(Support::None) {
+                let found = self.gateway.copies.target(&session.client, topic).await;
+                target = Some(
+                    found.inspect_err(|error| note_missing_copy(topic, error)).unwrap_or_default(),
+                );
+            }
+            let Some(Some((copies, topic_id))) = &target else {
+                self.report(serial, without_copy);
+                continue;
+            };
+            let record = message.record(&self.caller.principal, &self.client_id);
+            let outcomes = self.outcomes.clone();
+            let name = copies.clone();
+            let done = move |result: SendResult| {
+                let result = result.inspect_err(|error| note_missing_copy(&name, error));
+                outcomes.send((serial, result.map_or(without_copy, |_| Outcome::Written))).ok();
+            };
+            if let Err(error) = writer.send(copies, copy_of(record, *topic_id, place), done).await {
+                note_missing_copy(copies, &error);
+                self.report(serial, without_copy);
+            }
+        }
+    }
+
+    /// Tells the connection the outcome of a message.
+    pub(super) fn report(&self, serial: u64, outcome: Outcome) {
         // A connection that has given up listens no longer.
         self.outcomes.send((serial, outcome)).ok();
     }
+}
+
+fn producer_ended() -> Arc<ClientError> {
+    Arc::new(ClientError::Codec("the producer has ended".to_owned()))
+}
+
+fn note_missing_copy(topic: &str, error: &ClientError) {
+    log_limited!(warn, topic, topic, %error,
+        "the MQTT gateway cannot write the copy of a retained message; it tries again, unless an \
+         upgrade of the cluster is not finalized yet");
 }
 
 /// Only errors that are known to last can refuse a message; after any other it is tried again.

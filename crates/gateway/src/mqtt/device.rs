@@ -2,13 +2,15 @@
 //! replies, writes and refusals go out.
 //!
 //! A device drops a message that gets any answer. So a message is answered only when it is written, or
-//! can never be written. Any other is tried again, and at last the connection ends without an answer.
+//! with an error code if it can never be written. Version 3.1.1 has no such codes, so there the message
+//! is written to the topic for rejected messages. Any other is tried again, and at last the connection ends without an answer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::Timestamp;
+use millrace_model::mqtt_topics::REJECTED;
 use mqtt_proto::QoS;
 use tokio::time::Instant;
 
@@ -145,11 +147,23 @@ impl Device {
         self.heard_at = now;
         match request {
             Request::Publish { id, message } => {
-                let target = self.routes.target_of(&message.name).clone();
+                let target = match self.routes.target_of(&message.name) {
+                    Target::NoRoute if self.stores_if_rejected(&message) => {
+                        Target::Topic(REJECTED.into())
+                    }
+                    target => target.clone(),
+                };
                 self.publish(id, &target, message, bytes, now);
             }
             Request::Oversized { id, message } => {
-                self.publish(id, &Target::Oversized, message, bytes, now)
+                let target = if self.stores_if_rejected(&message) {
+                    Target::Topic(REJECTED.into())
+                } else if message.cannot_be_refused(self.version) {
+                    Target::Dropped
+                } else {
+                    Target::Oversized
+                };
+                self.publish(id, &target, message, bytes, now);
             }
             Request::Release { id } => match self.unreleased.remove(&id) {
                 // PUBCOMP would tell the device that the message is safe.
@@ -168,6 +182,12 @@ impl Device {
                 self.close();
             }
         }
+    }
+
+    /// Whether the message goes to the topic for rejected messages if no other topic takes it.
+    pub fn stores_if_rejected(&self, message: &Message) -> bool {
+        message.cannot_be_refused(self.version)
+            && *self.routes.target_of(&message.name) != Target::Dropped
     }
 
     fn queue_change(&mut self, mut change: Change, bytes: usize) {
@@ -320,8 +340,6 @@ impl Device {
                 let subject = if message.is_will { Subject::Will } else { Subject::Message };
                 self.refusals.push(Refusal { reason, subject: subject(message.name.clone()) });
             }
-            let refusal =
-                refusal.filter(|reason| self.version == Version::V5 || !reason.is_about_message());
             match (message.qos, refusal) {
                 (QoS::Level0, _) => {}
                 // A right can be granted, and the device then still has the message.

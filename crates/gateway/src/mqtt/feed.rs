@@ -26,9 +26,9 @@ use super::limits::{
     RETRY_PAUSE, SURVEY_INTERVAL,
 };
 use super::place::ReadPosition;
-use super::publication::{Publication, has_retain_flag, name_of};
+use super::publication::{Publication, name_of};
 use super::reason::Reason;
-use super::retained::{Erasures, Retained};
+use super::retained::{Erasures, Retained, Source};
 use super::survey::{ReadFailure, Survey};
 use crate::counters::count;
 
@@ -37,7 +37,7 @@ pub struct Feed {
     gateway: Arc<Gateway>,
     topic: Arc<str>,
     audience: Arc<Audience>,
-    retained: Option<Arc<Mutex<Retained>>>,
+    retained: Arc<Mutex<Retained>>,
     lenders: Lenders,
     /// The pauses belong to the feed, so a subscriber gains none by connecting again.
     pauses: Allowance,
@@ -63,17 +63,12 @@ struct Progress {
 
 impl Feed {
     /// The feed of a routed topic.
-    pub fn new(gateway: Arc<Gateway>, topic: Arc<str>, retains: bool) -> Feed {
+    pub fn new(gateway: Arc<Gateway>, topic: Arc<str>) -> Feed {
         let hub = &gateway.hub;
         let audience = hub.audiences[&topic].clone();
-        let retained = retains.then(|| {
-            let cache_memory = hub.retained_memory.share_of(&topic);
-            Arc::new(Mutex::new(Retained::new(
-                topic.clone(),
-                cache_memory,
-                hub.page_memory.clone(),
-            )))
-        });
+        let cache_memory = hub.retained_memory.share_of(&topic);
+        let retained = Retained::new(topic.clone(), cache_memory, hub.page_memory.clone());
+        let retained = Arc::new(Mutex::new(retained));
         let pauses = Allowance::new(BURST_PAUSE, BURST_PAUSE_ONE_IN, gateway.now());
         Feed {
             gateway,
@@ -116,14 +111,14 @@ impl Feed {
         next.cloned().or_else(|| self.lenders.choose(&members, self.gateway.now()))
     }
 
-    /// Waits for a subscriber. Retained messages stay for a while, since they are costly to read.
+    /// Waits for a subscriber. Retained messages without copies stay for a while, since they are costly
+    /// to read. The feed must then read all records that have come meanwhile.
     async fn rest(&mut self) {
-        if let Some(retained) = &self.retained {
-            if timeout(RETAINED_IDLE, self.audience.joined.notified()).await.is_ok() {
-                return;
-            }
-            retained.lock().clear();
+        let is_costly = self.retained.lock().source() == Source::Log;
+        if is_costly && timeout(RETAINED_IDLE, self.audience.joined.notified()).await.is_ok() {
+            return;
         }
+        self.retained.lock().clear();
         self.progress = Progress::default();
         self.audience.joined.notified().await;
     }
@@ -134,8 +129,8 @@ impl Feed {
             self.gateway.logins.session(&lender.caller).await?.client.with_own_connections();
         let mut consumer = new_consumer(&client, None);
         let history = History { gateway: self.gateway.clone(), topic: self.topic.clone(), client };
-        let serve = |retained| self.gateway.spawn(history.clone().serve(retained));
-        let _scanning = self.retained.clone().map(serve);
+        let _scanning = self.gateway.spawn(history.clone().serve(self.retained.clone()));
+        let _following = self.gateway.spawn(history.clone().follow_copies(self.retained.clone()));
         let outcome = Box::pin(self.read(lender, &history, &mut consumer)).await;
         for (index, place) in &mut self.progress.places {
             place.next = consumer.next_to_return(&self.topic, *index).unwrap_or(place.next);
@@ -191,9 +186,10 @@ impl Feed {
     /// Gives the subscriptions up to `ticket` their retained messages.
     fn admit(&self, ticket: u64) {
         let admitted = self.audience.admit(ticket);
-        let Some(retained) = self.retained.as_ref().filter(|_| self.progress.exists) else {
+        if !self.progress.exists {
             return;
-        };
+        }
+        let retained = &self.retained;
         let admission = retained.lock().admit(&self.gateway.hub.filter_memory);
         let now = self.gateway.now();
         for (member, filter, options) in admitted {
@@ -259,17 +255,16 @@ impl Feed {
         client: &ClusterClient,
         pause: Duration,
     ) -> Job<Result<(u64, Survey), ReadFailure>> {
-        let logins = self.gateway.logins.clone();
+        let gateway = self.gateway.clone();
         let audience = self.audience.clone();
         let caller = lender.caller.clone();
         let client = client.clone();
         let topic = self.topic.clone();
-        let retains = self.retained.is_some();
         self.gateway.spawn(async move {
             timeout(pause, audience.joined.notified()).await.ok();
-            logins.session(&caller).await?;
+            gateway.logins.session(&caller).await?;
             let ticket = audience.last_ticket();
-            Ok((ticket, Box::pin(Survey::take(&client, &topic, retains)).await?))
+            Ok((ticket, Box::pin(Survey::take(&client, &topic, &gateway.copies)).await?))
         })
     }
 
@@ -305,13 +300,18 @@ impl Feed {
             progress.goal = None;
         }
         // A broker that lags may not know the topic, so the places outlast its absence.
-        let Some(retained) = &self.retained else { return is_replaced };
-        let mut retained = retained.lock();
+        let mut retained = self.retained.lock();
+        if let Some(id) = survey.id {
+            retained.note_source(if survey.has_copies { Source::Copies(id) } else { Source::Log });
+        }
         let is_erased = retained.note_erasures(survey.erasures.clone().unwrap_or_default());
         if is_erased || is_replaced || is_cut || survey.id.is_none() {
             retained.clear();
         }
-        retained.forget_before(&survey.starts);
+        // A copy outlives its original.
+        if !survey.has_copies {
+            retained.forget_before(&survey.starts);
+        }
         is_replaced
     }
 
@@ -343,13 +343,13 @@ impl Feed {
 
     /// Tells the retained messages where their history ends.
     fn note_positions(&self, consumer: &Consumer) {
-        let Some(retained) = self.retained.as_ref().filter(|_| self.progress.exists) else {
+        if !self.progress.exists {
             return;
-        };
+        }
         let positions = self.progress.places.iter().map(|(index, place)| {
             (*index, consumer.next_to_return(&self.topic, *index).unwrap_or(place.next))
         });
-        retained.lock().note_positions(positions.collect());
+        self.retained.lock().note_positions(positions.collect());
     }
 
     /// The keys of deleted records are unknown, so each subscriber that came before them is ended.
@@ -382,7 +382,6 @@ impl Feed {
             // A goal stays until it is reached, since a busy topic would outrun a goal that moves.
             Some((_, ends)) => ends.retain(|index, _| survey.ends.contains_key(index)),
             None if !self.audience.is_started(ticket) => {}
-            None if self.retained.is_none() => progress.goal = Some((ticket, BTreeMap::new())),
             None => progress.goal = Some((ticket, survey.ends.clone())),
         }
     }
@@ -400,14 +399,13 @@ impl Feed {
                 }
                 continue;
             };
-            self.retained.as_ref().inspect(|retained| retained.lock().note_live(name, record));
+            self.retained.lock().note_live(name, record);
             if let Some(late_from) = late_from
                 && self.audience.wants(name)
             {
                 let memory = self.gateway.hub.reserve(Publication::cost(record)).await;
                 let publication = Arc::new(Publication::new(topic, name, record, memory));
-                let is_retained =
-                    self.retained.is_some() && (has_retain_flag(record) || record.value.is_none());
+                let is_retained = self.retained.lock().counts(record);
                 let reach = Reach { late_from, is_retained };
                 let (filters, crowded) =
                     self.audience.publish(&publication, reach, self.gateway.now());
@@ -468,15 +466,16 @@ impl Feed {
         // This frees the consumer's copy of the batch.
         *consumer = self.copy_of(consumer, &history.client).await?;
         let Some(found) = history.read_one(partition, offset).await? else { return Err(error) };
-        history.note_unsent(partition, &found, self.retained.as_deref());
+        let is_scanned = self.retained.lock().source() == Source::Log;
+        history.note_unsent(partition, &found, is_scanned.then_some(&self.retained));
         let next = match &found {
             Found::Whole(record) | Found::TooLarge(record) => record.offset.next(),
             Found::Unreadable(end) => *end,
         };
         if let Found::TooLarge(record) = &found
-            && let Some((retained, name)) = self.retained.as_ref().zip(history.routed_name(record))
+            && let Some(name) = history.routed_name(record)
         {
-            retained.lock().note_live(name, record);
+            self.retained.lock().note_live(name, record);
         }
         match found {
             Found::Whole(record) => self.distribute(&[record], history).await,

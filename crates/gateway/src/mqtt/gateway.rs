@@ -12,11 +12,13 @@ use super::absences::Absences;
 use super::budget::Budget;
 use super::certificates::Certificates;
 use super::client_ids::ClientIds;
+use super::copies::Copies;
 use super::device::{Refusal, Subject};
 use super::hub::Hub;
 use super::job::Job;
 use super::limits::{LOGGED_CHARACTERS, RECORD_HEADER_BYTES};
 use super::reason::Reason;
+use super::rejected::Pace;
 use super::rights::Rights;
 use super::routes::Routes;
 use super::websocket::Origins;
@@ -32,6 +34,8 @@ pub struct Gateway {
     pub hub: Hub,
     pub absences: Absences,
     pub rights: Rights,
+    pub copies: Copies,
+    pub rejection_pace: Pace,
     pub routes: Arc<Routes>,
     pub max_packet_bytes: usize,
     pub client_ids: Arc<ClientIds>,

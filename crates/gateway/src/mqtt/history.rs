@@ -1,5 +1,7 @@
 //! Reads earlier records of a topic beside its feed, so that live messages do not wait for them.
 //!
+//! If the topic has `copies`, it reads those instead, and also follows the new ones.
+//!
 //! It takes whole batches, and copies only the records that are wanted. So a scan is cheap, and it can
 //! read a record that is too large for the memory of a consumer.
 
@@ -12,18 +14,22 @@ use millrace_client::{
     StartPosition,
 };
 use millrace_host::{Mutex, log_limited};
-use millrace_model::Offset;
+use millrace_model::special_timestamps::LATEST;
+use millrace_model::{Offset, TopicId};
 use millrace_protocol::batch::{
     BatchError, BatchHeader, Record, RecordCursor, Step, TimestampType,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::audience::Reach;
+use super::copies::{self, as_original};
 use super::gateway::Gateway;
 use super::limits::{
     FEED_FETCH_BYTES, MAX_UNPACKED_BYTES, MEMORY_PAUSE, RETRY_PAUSE, SCAN_STEP, SCAN_WINDOW_BYTES,
+    SURVEY_INTERVAL,
 };
 use super::publication::name_of;
-use super::retained::{Retained, Scan};
+use super::retained::{Retained, Scan, Source, Tail};
 
 /// The log of one topic, as one login reads it.
 #[derive(Clone)]
@@ -69,6 +75,111 @@ impl History {
             // A page that lacks memory is wanted again at once.
             sleep(MEMORY_PAUSE).await;
         }
+    }
+
+    /// Reads new copies for ever, whenever they are the source of the retained messages.
+    pub async fn follow_copies(self, retained: Arc<Mutex<Retained>>) {
+        let Some(copies) = self.gateway.copies.topic_of(&self.topic) else { return };
+        let changed = retained.lock().cleared.clone();
+        loop {
+            let source = retained.lock().source();
+            let followed = match source {
+                Source::Copies(id) => Box::pin(self.follow(copies, id, &retained)).await,
+                Source::Log => Ok(()),
+            };
+            if let Err(error) = followed {
+                let topic = &**copies;
+                log_limited!(warn, topic, topic, %error,
+                    "the MQTT gateway cannot read the retained messages of a topic, and tries again");
+            }
+            timeout(SURVEY_INTERVAL, changed.notified()).await.ok();
+        }
+    }
+
+    /// Follows the topic `copies` while it exists, until the retained messages are cleared.
+    async fn follow(
+        &self,
+        copies: &str,
+        source_id: TopicId,
+        retained: &Mutex<Retained>,
+    ) -> Result<(), ClientError> {
+        let Tail { topic_id, mut next } = self.end_of_copies(copies).await?;
+        {
+            let mut retained = retained.lock();
+            if retained.source() != Source::Copies(source_id) {
+                return Ok(());
+            }
+            match retained.tail() {
+                Some(old) if old.topic_id.is_none() => next = old.next,
+                Some(old) if old.topic_id == topic_id && old.next <= next => next = old.next,
+                // The copies were deleted, or their log was cut.
+                Some(_) => retained.clear(),
+                None => {}
+            }
+            retained.note_tail(Tail { topic_id, next });
+        }
+        if topic_id.is_none() {
+            return Ok(());
+        }
+        let client = self.client.with_own_connections();
+        let mut consumer = new_consumer(&client, Some(StartPosition::Earliest));
+        consumer.assign(copies, 0, StartPosition::At(next)).await?;
+        let mut looked_at = self.gateway.now();
+        loop {
+            for run in consumer.poll_batches().await? {
+                self.note_copies(run, source_id, retained).await?;
+            }
+            let now = self.gateway.now();
+            if looked_at + SURVEY_INTERVAL <= now {
+                looked_at = now;
+                if copies::find(&self.client, copies).await? != topic_id {
+                    return Ok(());
+                }
+            }
+            next = consumer.next_to_return(copies, 0).unwrap_or(next);
+            let mut retained = retained.lock();
+            if retained.tail().is_none() {
+                return Ok(());
+            }
+            retained.note_tail(Tail { topic_id, next });
+        }
+    }
+
+    /// Takes in new copies, and sends the messages that subscribers have missed.
+    async fn note_copies(
+        &self,
+        run: FetchedBatches,
+        source_id: TopicId,
+        retained: &Mutex<Retained>,
+    ) -> Result<(), ClientError> {
+        let audience = &self.gateway.hub.audiences[&self.topic];
+        let mut records = self.records(run);
+        while !records.is_done() && retained.lock().tail().is_some() {
+            for _ in 0..SCAN_STEP {
+                let Some(Found::Whole(copy) | Found::TooLarge(copy)) = records.step(|_| true)?
+                else {
+                    continue;
+                };
+                let record = as_original(copy, source_id);
+                let name = self.routed_name(&record);
+                if let Some(missed) = name.and_then(|name| retained.lock().note_copy(name, &record))
+                {
+                    let reach = Reach { late_from: 0, is_retained: true };
+                    audience.publish(&missed, reach, self.gateway.now());
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn end_of_copies(&self, copies: &str) -> Result<Tail, ClientError> {
+        let topic_id = copies::find(&self.client, copies).await?;
+        let next = match topic_id {
+            Some(_) => self.client.list_visible_offset(copies, 0, LATEST, true).await?,
+            None => Offset(0),
+        };
+        Ok(Tail { topic_id, next })
     }
 
     /// The first record of a partition from `offset` on, if one fetch brings it.
@@ -120,9 +231,21 @@ impl History {
     }
 
     async fn scan(&self, mut scan: Scan, retained: &Mutex<Retained>) -> Result<(), ClientError> {
+        let copies =
+            self.gateway.copies.topic_of(&self.topic).filter(|_| scan.source != Source::Log);
+        if let Some(copies) = copies {
+            // The new pages must get each copy that is acknowledged by now.
+            let end = self.end_of_copies(copies).await?.next;
+            while retained.lock().tail().is_some_and(|tail| tail.next < end)
+                && retained.lock().is_running(&scan)
+            {
+                sleep(MEMORY_PAUSE).await;
+            }
+        }
+        let log = copies.unwrap_or(&self.topic);
         let mut consumer = new_consumer(&self.client, Some(StartPosition::Earliest));
         for (index, (next, _)) in &scan.left {
-            consumer.assign(&self.topic, *index, StartPosition::At(*next)).await?;
+            consumer.assign(log, *index, StartPosition::At(*next)).await?;
         }
         retained.lock().note_progress(&scan);
         while retained.lock().is_running(&scan) {
@@ -130,7 +253,7 @@ impl History {
                 self.scan_run(run, &scan, retained).await?;
             }
             scan.left.retain(|index, (next, end)| {
-                *next = consumer.next_to_return(&self.topic, *index).unwrap_or(*next);
+                *next = consumer.next_to_return(log, *index).unwrap_or(*next);
                 next < end
             });
             retained.lock().note_progress(&scan);
@@ -155,13 +278,21 @@ impl History {
         while !records.is_done() && retained.lock().is_running(scan) {
             for _ in 0..SCAN_STEP {
                 let Some(found) = records.step(is_wanted)? else { continue };
-                self.note_unsent(partition, &found, Some(retained));
+                self.note_unsent(
+                    partition,
+                    &found,
+                    (scan.source == Source::Log).then_some(retained),
+                );
+                let (Found::Whole(record) | Found::TooLarge(record)) = found else { continue };
+                let record = match scan.source {
+                    Source::Log => record,
+                    Source::Copies(id) => as_original(record, id),
+                };
                 let mut retained = retained.lock();
-                if let Found::Whole(record) | Found::TooLarge(record) = &found
-                    && let Some(name) = self.routed_name(record)
+                if let Some(name) = self.routed_name(&record)
                     && retained.is_running(scan)
                 {
-                    retained.note_scanned(name, record);
+                    retained.note_scanned(name, &record);
                 }
             }
             tokio::task::yield_now().await;

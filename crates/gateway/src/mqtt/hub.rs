@@ -65,7 +65,8 @@ impl Hub {
         self.members.lock().remove(&member.number);
     }
 
-    /// Memory for a message. While there is none, the subscribers that are furthest behind lose theirs.
+    /// Memory for a message. While there is none, the subscribers that are furthest behind lose their
+    /// messages of QoS 0, or are disconnected.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         loop {
             if let Some(memory) = self.mailbox_memory.admit(bytes) {

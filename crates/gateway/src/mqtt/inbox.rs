@@ -2,17 +2,18 @@
 //! memory for it, and that memory stays taken until its message is answered.
 
 use millrace_host::pace::time_for;
+use millrace_model::Principal;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::budget::Account;
+use super::budget::{Account, Budget};
 use super::device::Device;
 use super::limits::{
     BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_FILTERS_PER_PACKET, MAX_USER_PROPERTIES,
     MESSAGE_OVERHEAD_BYTES, PROPERTY_OVERHEAD_BYTES, QUEUED_FILTER_BYTES, SLOW_GRACE,
 };
 use super::reason::Reason;
-use super::wire::{self, Request, Version};
+use super::wire::{self, Extent, Request, Version};
 
 /// What the next packet waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub enum Need {
 pub struct Inbox {
     version: Version,
     max_packet_bytes: usize,
+    /// The largest packet that is gathered to be stored as a rejected message.
+    max_rejected_bytes: usize,
     input: Vec<u8>,
     /// Covers the unanswered packets and the incomplete packet.
     account: Account,
@@ -44,9 +47,18 @@ impl Inbox {
         version: Version,
         max_packet_bytes: usize,
         input: Vec<u8>,
-        account: Account,
+        budget: &Budget,
+        user: &Principal,
     ) -> Inbox {
-        Inbox { version, max_packet_bytes, input, account, begun_at: None, skipped: 0 }
+        Inbox {
+            version,
+            max_packet_bytes,
+            max_rejected_bytes: budget.largest_packet_bytes(),
+            input,
+            account: budget.open(user),
+            begun_at: None,
+            skipped: 0,
+        }
     }
 
     /// Hands `device` the whole packets that it has room for, and frees the memory of answered ones.
@@ -59,7 +71,7 @@ impl Inbox {
             if !device.has_room(may_be_change) {
                 break Need::Room;
             }
-            let (extent, surplus) = match wire::kept_extent(input, self.max_packet_bytes) {
+            let (extent, surplus) = match self.next_extent(input, device) {
                 Ok(Some(found)) => found,
                 Ok(None) => break Need::Bytes,
                 Err(reason) => {
@@ -82,9 +94,10 @@ impl Inbox {
                 break Need::Bytes;
             }
             let input = &self.input[start..];
-            let request = match surplus {
-                0 => wire::request(self.version, input, extent),
-                _ => wire::oversized(input, extent),
+            let request = if extent.bytes + surplus > self.max_packet_bytes {
+                wire::oversized(input, extent)
+            } else {
+                wire::request(self.version, input, extent)
             };
             match request {
                 // The fewer bytes a change counts, the more of them share their requests to brokers.
@@ -108,6 +121,23 @@ impl Inbox {
         self.input.shrink_to(capacity);
         self.input.reserve_exact(capacity - self.input.len());
         need
+    }
+
+    /// The part of the next packet that is gathered, and the number of bytes behind it that are skipped.
+    fn next_extent(
+        &self,
+        input: &[u8],
+        device: &Device,
+    ) -> Result<Option<(Extent, usize)>, Reason> {
+        let found = wire::kept_extent(self.version, input, self.max_packet_bytes)?;
+        let is_cut = |(head, surplus): &(Extent, usize)| *surplus > 0 && head.bytes <= input.len();
+        if let Some((head, _)) = found.filter(is_cut)
+            && let Request::Oversized { message, .. } = wire::oversized(input, head)?
+            && device.stores_if_rejected(&message)
+        {
+            return Ok(wire::extent(input, self.max_rejected_bytes)?.map(|whole| (whole, 0)));
+        }
+        Ok(found)
     }
 
     /// Discards input at `from`. Returns true when `surplus` bytes are gone, over all calls for a packet.

@@ -62,6 +62,11 @@ pub const MAX_DELAYED_WILLS: usize = 20_000;
 /// The longest delay of a will.
 pub const MAX_WILL_DELAY: Duration = Duration::from_secs(24 * 3600);
 
+/// The rate at which a gateway stores rejected messages. No quota covers them, and retention must keep up.
+pub const REJECTED_BYTES_PER_SECOND: usize = 4 << 20;
+/// A gateway asks this often whether the cluster has copies of retained messages, until it has.
+pub const SUPPORT_LIFETIME: Duration = Duration::from_secs(5);
+
 /// A topic that has not taken a message for this long no longer holds back the answers for other topics.
 pub const STALL: Duration = Duration::from_secs(2);
 /// A message of QoS 0 that still fails after this long is dropped, before it can end the connection.
@@ -99,9 +104,10 @@ pub const OWN_FILTER_BYTES: usize = 4 << 10;
 pub const PUBLICATION_OVERHEAD_BYTES: usize = 384;
 /// The memory of a message's place in one mailbox.
 pub const DELIVERY_OVERHEAD_BYTES: usize = 128;
-/// A subscriber with more bytes waiting loses the oldest messages. The limit is lower on a small node.
+/// A subscriber with more bytes waiting loses its oldest messages of QoS 0, or else is disconnected.
+/// The limit is lower on a small node.
 pub const MAILBOX_BYTES: usize = 32 << 20;
-/// While the memory of all mailboxes is used up, a subscriber may lose its messages when one has
+/// While the memory of all mailboxes is used up, a subscriber counts as too slow when a message has
 /// waited for it this long.
 pub const SHORT_MAILBOX_AGE: Duration = Duration::from_secs(1);
 /// The pause of a feed that lacks memory.
@@ -159,7 +165,7 @@ pub const LENDER_RATE_LIFETIME: Duration = Duration::from_secs(30);
 pub const ERASURE_GRACE: Duration = Duration::from_secs(1);
 /// How often a feed looks for new partitions, deleted records and erasures.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
-/// The retained messages of a topic stay in memory this long after its last subscriber.
+/// Retained messages that were read from their own topic stay in memory this long after its last subscriber.
 pub const RETAINED_IDLE: Duration = Duration::from_secs(60);
 /// The bytes that a feed asks of one leader at a time.
 pub const FEED_FETCH_BYTES: i32 = 1 << 20;

@@ -1,4 +1,5 @@
-//! The messages that wait for one subscriber. A mailbox that overflows drops its oldest live messages.
+//! The messages that wait for one subscriber. A mailbox that overflows drops its oldest live messages
+//! of QoS 0. It never drops one of QoS 1 and goes on: it ends the connection instead.
 //!
 //! Live messages wait in a queue. The retained messages of a subscription are a *series*, which is looked
 //! up as the subscriber takes it. Both leave in the order of their arrival. But later live messages pass
@@ -110,7 +111,16 @@ impl Mailbox {
             return 0;
         }
         let limit = state.limit();
-        let dropped = state.drop_down_to(limit);
+        let mut dropped = 0;
+        if state.bytes > limit {
+            // Each pass over the queue frees an eighth, so that passes are rare.
+            dropped = state.drop_down_to(limit / 8 * 7);
+            if state.bytes > limit / 8 * 7 {
+                drop(state);
+                self.end(Reason::TooSlow);
+                return 0;
+            }
+        }
         if state.queue.is_empty() {
             state.moved_at = Some(now);
         }
@@ -126,9 +136,18 @@ impl Mailbox {
         dropped
     }
 
-    /// Drops the queued live messages, and returns their number.
+    /// Drops the queued live messages of QoS 0, and returns their number. If most of the memory is held by
+    /// messages of QoS 1, it ends the connection instead.
     pub fn drop_queue(&self) -> usize {
-        self.state.lock().drop_down_to(0)
+        let mut state = self.state.lock();
+        let before = state.bytes;
+        let dropped = state.drop_down_to(0);
+        if state.bytes > before / 2 {
+            drop(state);
+            self.end(Reason::TooSlow);
+            return 0;
+        }
+        dropped
     }
 
     /// Adds a series, in place of an unfinished one of the same filter and topic.
@@ -241,25 +260,38 @@ impl State {
         MAILBOX_BYTES.min(self.memory.budget().limit() / 3)
     }
 
+    /// Drops the oldest messages of QoS 0 until the queue weighs at most `bytes`, or has none left.
     fn drop_down_to(&mut self, bytes: usize) -> usize {
         let length = self.queue.len();
+        let mut kept = Vec::new();
         while self.bytes > bytes
-            && let Some(first) = self.pop_live()
+            && let Some(first) = self.queue.pop_front()
         {
-            self.dropping_since.get_or_insert(first.came_at);
+            if first.delivery.is_acknowledged {
+                kept.push(first);
+            } else {
+                self.release(&first);
+                self.dropping_since.get_or_insert(first.came_at);
+            }
         }
+        kept.into_iter().rev().for_each(|queued| self.queue.push_front(queued));
         length - self.queue.len()
     }
 
     fn pop_live(&mut self) -> Option<Queued> {
         let first = self.queue.pop_front()?;
-        self.memory.shrink_to(self.memory.amount() - first.own_bytes());
-        self.bytes -= first.own_bytes() + first.shared_bytes;
+        self.release(&first);
+        Some(first)
+    }
+
+    /// Gives back the memory of a message that has left the queue.
+    fn release(&mut self, queued: &Queued) {
+        self.memory.shrink_to(self.memory.amount() - queued.own_bytes());
+        self.bytes -= queued.own_bytes() + queued.shared_bytes;
         let length = self.queue.len();
         if length < self.queue.capacity() / 3 {
             self.queue.shrink_to(2 * length + 4);
         }
-        Some(first)
     }
 
     fn head(&mut self, now: Instant) -> Option<(Head, Next)> {

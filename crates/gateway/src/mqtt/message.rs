@@ -9,6 +9,8 @@ use millrace_protocol::hash::murmur2;
 use mqtt_proto::QoS;
 use mqtt_proto::v5::PublishProperties;
 
+use super::wire::Version;
+
 /// A PUBLISH or a will, of any version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -22,6 +24,11 @@ pub struct Message {
 }
 
 impl Message {
+    /// Whether the device waits for an acknowledgement that cannot carry an error code.
+    pub fn cannot_be_refused(&self, version: Version) -> bool {
+        version == Version::V3 && self.qos != QoS::Level0 && !self.is_will
+    }
+
     /// The record. A user property that begins with `mqtt.` is left out, so that it cannot pass for
     /// one of the gateway's headers.
     pub fn record(&self, user: &Principal, client_id: &str) -> ProducerRecord {

@@ -70,20 +70,32 @@ impl Page {
     }
 
     /// Takes in a record that sets or clears a retained message. Records may come in any order.
-    pub fn note(&mut self, topic: &Arc<str>, name: &str, record: &ConsumerRecord) {
+    /// Returns the message if it changes what subscribers get.
+    pub fn note(
+        &mut self,
+        topic: &Arc<str>,
+        name: &str,
+        record: &ConsumerRecord,
+    ) -> Option<Arc<Publication>> {
         let ConsumerRecord { partition, offset, timestamp, .. } = *record;
         let is_newer = |kept: &Kept| kept.is_newer_than(partition, offset, timestamp);
         if !self.covers(name) || self.messages.get(name).is_some_and(is_newer) {
-            return;
+            return None;
         }
+        let had_payload =
+            self.messages.get(name).is_some_and(|kept| kept.publication.has_payload());
         self.remove(name);
         let cost = Publication::cost(record);
-        let Some(memory) = self.make_room(name, cost) else { return self.end_at(name.into()) };
+        let Some(memory) = self.make_room(name, cost) else {
+            self.end_at(name.into());
+            return None;
+        };
         let publication = Arc::new(Publication::new(topic, name, record, memory));
         let name = publication.name.clone();
         self.cleared.extend((!publication.has_payload()).then(|| name.clone()));
         self.bytes += cost;
-        self.messages.insert(name, Kept { publication, partition, offset });
+        self.messages.insert(name, Kept { publication: publication.clone(), partition, offset });
+        (had_payload || publication.has_payload()).then_some(publication)
     }
 
     /// The messages from the name `from` on whose MQTT topics match `filter`.

@@ -184,7 +184,8 @@ fn raw_header<'a>(record: &'a ConsumerRecord, wanted: &str) -> Option<&'a [u8]> 
     record.headers.iter().rfind(|(name, _)| name == wanted)?.1.as_deref()
 }
 
-fn header<'a>(record: &'a ConsumerRecord, wanted: &str) -> Option<&'a str> {
+/// The last header of this name, if it is text.
+pub fn header<'a>(record: &'a ConsumerRecord, wanted: &str) -> Option<&'a str> {
     text(raw_header(record, wanted)?)
 }
 

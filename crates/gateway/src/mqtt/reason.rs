@@ -48,7 +48,9 @@ pub enum Reason {
     Outdated,
     #[error("the route's topic is missing or fails, and the message has QoS 0")]
     TopicFails,
-    #[error("the subscriber does not keep up with its messages")]
+    #[error(
+        "the subscriber does not keep up with its messages; narrow its filters, or use a Kafka consumer"
+    )]
     TooSlow,
     #[error("the filter is above 1,024 bytes, or the memory for the user's filters is used up")]
     TooManyFilters,
@@ -79,12 +81,6 @@ impl Reason {
             Reason::TooSlow | Reason::Outdated | Reason::TooManyFilters => 0x97,
             Reason::SharedSubscription => 0x9E,
         }
-    }
-
-    /// Whether the fault lies in the message itself. Version 3.1.1 cannot refuse a message, and its
-    /// devices would send this one first after each reconnect. So it is acknowledged and dropped.
-    pub fn is_about_message(self) -> bool {
-        matches!(self, Reason::NoRoute | Reason::Rejected | Reason::Oversized)
     }
 
     /// The return code of a CONNACK of version 3.1.1 (section 3.2.2.3), if there is one.

@@ -3,6 +3,8 @@
 //! All subscribers share one [`Page`], the cache. If the messages do not fit into it, a subscription
 //! that goes beyond its range gets pages of its own, one after the other. A *scan* of the log loads all
 //! pages that are wanted at that time. The feed adds its live records to each page, so none is outdated.
+//!
+//! The log that is scanned is the topic with the `copies`, or else the topic itself: see [`Source`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +12,14 @@ use std::task::Poll;
 
 use millrace_client::ConsumerRecord;
 use millrace_host::{Budget, Mutex, Reservation};
-use millrace_model::{Offset, Uuid};
+use millrace_model::{Offset, TopicId, Uuid};
 use tokio::sync::Notify;
 
+use super::copies::NO_PARTITION;
 use super::filter::{has_wildcard, matching, stem};
 use super::limits::{MAX_PAGES_PER_FILTER, MAX_PAGES_PER_SCAN, SMALL_PAGE_BYTES};
 use super::page::{Kept, Page};
-use super::publication::{Publication, has_retain_flag};
+use super::publication::{Publication, has_retain_flag, header};
 
 /// The erasures of a topic, each with whether it is still open.
 pub type Erasures = Vec<(Uuid, bool)>;
@@ -25,6 +28,8 @@ pub type Erasures = Vec<(Uuid, bool)>;
 pub struct Retained {
     /// Signalled when a cursor needs a scan. Only the task that scans waits here.
     pub wanted: Arc<Notify>,
+    /// Signalled when the messages are dropped. Only the task that follows the copies waits here.
+    pub cleared: Arc<Notify>,
     topic: Arc<str>,
     cache_memory: Arc<Budget>,
     page_memory: Arc<Budget>,
@@ -40,6 +45,26 @@ pub struct Retained {
     /// In each partition, the next offset of the feed. No scan begins while it is empty.
     live: BTreeMap<i32, Offset>,
     erasures: Erasures,
+    source: Source,
+    /// How far the copies are read. No scan of them begins while this is `None`.
+    tail: Option<Tail>,
+}
+
+/// Where the retained messages of a topic are read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// All records of the topic.
+    Log,
+    /// The copies of the topic that has this id.
+    Copies(TopicId),
+}
+
+/// The place from which on all pages get the copies as they arrive. Scans read the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tail {
+    /// The id of the topic with the copies; `None` if it does not exist yet.
+    pub topic_id: Option<TopicId>,
+    pub next: Offset,
 }
 
 /// A pass over the log. It outlasts the login that it began with.
@@ -50,6 +75,7 @@ pub struct Scan {
     pub left: BTreeMap<i32, (Offset, Offset)>,
     /// No page wants an earlier MQTT topic.
     pub from: Arc<str>,
+    pub source: Source,
 }
 
 /// Where the feed was when it admitted some subscriptions. They get all later records live.
@@ -99,6 +125,7 @@ impl Retained {
     pub fn new(topic: Arc<str>, cache_memory: Arc<Budget>, page_memory: Arc<Budget>) -> Retained {
         Retained {
             wanted: Arc::default(),
+            cleared: Arc::default(),
             topic,
             cache: new_cache(&cache_memory),
             cache_memory,
@@ -110,13 +137,56 @@ impl Retained {
             starts: BTreeMap::new(),
             live: BTreeMap::new(),
             erasures: Vec::new(),
+            source: Source::Log,
+            tail: None,
         }
     }
 
     /// Takes in a record that the feed has read.
     pub fn note_live(&mut self, name: &str, record: &ConsumerRecord) {
         self.live.entry(record.partition).and_modify(|next| *next = record.offset.next());
-        self.note(name, record, |_| true);
+        if self.counts(record) {
+            self.note(name, record, |_| true);
+        }
+    }
+
+    /// Whether a record of the topic sets or clears a retained message. Only gateways write copies.
+    pub fn counts(&self, record: &ConsumerRecord) -> bool {
+        match self.source {
+            Source::Log => has_retain_flag(record) || record.value.is_none(),
+            Source::Copies(_) => has_retain_flag(record) && header(record, "mqtt.origin").is_some(),
+        }
+    }
+
+    /// Takes in a new copy, in the place of its original. Returns the message if subscribers have
+    /// missed it, because the original came before their start and the copy after their scan (MQTT-8).
+    pub fn note_copy(&mut self, name: &str, record: &ConsumerRecord) -> Option<Arc<Publication>> {
+        let is_passed = self.live.get(&record.partition) > Some(&record.offset);
+        self.note(name, record, |_| true).filter(|_| is_passed)
+    }
+
+    /// Where the messages are read from.
+    pub fn source(&self) -> Source {
+        self.source
+    }
+
+    /// Drops all messages if they were read from another source.
+    pub fn note_source(&mut self, source: Source) {
+        if std::mem::replace(&mut self.source, source) != source {
+            self.clear();
+        }
+    }
+
+    /// How far the copies are read; `None` after [`Retained::clear`].
+    pub fn tail(&self) -> Option<Tail> {
+        self.tail
+    }
+
+    /// Notes how far the copies are read.
+    pub fn note_tail(&mut self, tail: Tail) {
+        if self.tail.replace(tail).is_none() {
+            self.wanted.notify_one();
+        }
     }
 
     /// Notes the next offset that the feed reads in each partition.
@@ -131,23 +201,31 @@ impl Retained {
         self.note(name, record, |page| !page.is_loaded);
     }
 
-    fn note(&mut self, name: &str, record: &ConsumerRecord, is_for: impl Fn(&Page) -> bool) {
+    /// Returns the message if it has changed a loaded page.
+    fn note(
+        &mut self,
+        name: &str,
+        record: &ConsumerRecord,
+        is_for: impl Fn(&Page) -> bool,
+    ) -> Option<Arc<Publication>> {
         let counts = has_retain_flag(record) || record.value.is_none();
         if !counts || self.starts.get(&record.partition) > Some(&record.offset) {
-            return;
+            return None;
         }
+        let mut change = None;
         if is_for(&self.cache) {
-            self.cache.note(&self.topic, name, record);
+            change = self.cache.note(&self.topic, name, record).filter(|_| self.cache.is_loaded);
         }
         if self.paged.is_empty() {
-            return;
+            return change;
         }
         for number in matching(&self.paged, name).into_iter().flatten() {
             let page = self.readers.get_mut(number).and_then(|reader| reader.page.as_mut());
             if let Some(page) = page.filter(|page| is_for(page)) {
-                page.note(&self.topic, name, record);
+                change = page.note(&self.topic, name, record).filter(|_| page.is_loaded).or(change);
             }
         }
+        change
     }
 
     /// Whether the scan must decode a record of the MQTT topic `name`.
@@ -185,11 +263,16 @@ impl Retained {
         self.starts.clear();
         self.live.clear();
         self.scan = None;
+        self.tail = None;
+        self.cleared.notify_one();
     }
 
     /// Call it when the feed has read all partitions to their ends. `memory` pays for the result.
     pub fn admit(&mut self, memory: &Arc<Budget>) -> Arc<Admission> {
-        self.cache.forget_cleared();
+        // A cleared message must hide the copy of an older one, which may still arrive.
+        if self.source == Source::Log {
+            self.cache.forget_cleared();
+        }
         let mut memory = Reservation::empty(memory);
         memory.grow_to(2 * self.live.len() * size_of::<(i32, Offset)>());
         Arc::new(Admission { offsets: self.live.clone(), _memory: memory })
@@ -198,16 +281,21 @@ impl Retained {
     /// The scan that has begun, or else a new one if a subscriber waits.
     pub fn scan(&mut self) -> Option<Scan> {
         let is_wanted = || self.readers.values().any(|reader| reader.demand == Demand::Blocked);
-        if self.scan.is_none() && !self.live.is_empty() && is_wanted() {
+        let is_placed =
+            !self.live.is_empty() && (self.source == Source::Log || self.tail.is_some());
+        if self.scan.is_none() && is_placed && is_wanted() {
             if self.cache.has_emptied() {
                 self.cache = new_cache(&self.cache_memory);
             }
             let from = if self.cache.is_loaded { self.open_pages() } else { Some("".into()) };
             let start = |index| self.starts.get(index).copied().unwrap_or(Offset(0));
-            let left = self.live.iter().map(|(index, end)| (*index, (start(index), *end)));
+            let copies = self.tail.map(|tail| BTreeMap::from([(0, tail.next)]));
+            let ends = copies.as_ref().unwrap_or(&self.live);
+            let left = ends.iter().map(|(index, end)| (*index, (start(index), *end)));
             let left = left.filter(|(_, (start, end))| start < end).collect();
             self.last_number += 1;
-            self.scan = from.map(|from| Scan { number: self.last_number, left, from });
+            self.scan =
+                from.map(|from| Scan { number: self.last_number, left, from, source: self.source });
         }
         self.scan.clone()
     }
@@ -289,8 +377,10 @@ impl Retained {
             if !page.is_loaded {
                 break;
             }
-            let is_history =
-                |kept: &&Kept| admission.offsets.get(&kept.partition) > Some(&kept.offset);
+            let is_history = |kept: &&Kept| {
+                kept.partition == NO_PARTITION
+                    || admission.offsets.get(&kept.partition) > Some(&kept.offset)
+            };
             if let Some(kept) = page.matching(filter, &reader.from).find(is_history) {
                 reader.from = kept.publication.name.clone();
                 return Poll::Ready(Some(kept.publication.clone()));

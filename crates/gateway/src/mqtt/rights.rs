@@ -19,7 +19,7 @@ use crate::session::Session;
 /// What a broker says about a login and a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    Read,
+    Granted,
     Denied,
     /// The user may describe the topic, which does not exist.
     NoTopic,
@@ -48,7 +48,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Verdict>>>;
 impl Verdict {
     /// Whether a message that the gateway has read at `read_at` may be sent.
     pub fn allows(&self, read_at: Instant) -> bool {
-        self.right == Right::Read && read_at <= self.asked_at + RIGHT_LIFETIME
+        self.right == Right::Granted && read_at <= self.asked_at + RIGHT_LIFETIME
     }
 }
 
@@ -94,7 +94,16 @@ impl Rights {
 
 /// Asks a broker (KIP-430), and refreshes the client's metadata of the topic.
 pub async fn ask(client: &ClusterClient, topic: &str) -> Result<Right, ClientError> {
-    right_in(&client.refresh_by(&question(topic)).await?)
+    ask_about(client, topic, Operation::Read).await
+}
+
+/// Like [`ask`], for any operation.
+pub async fn ask_about(
+    client: &ClusterClient,
+    topic: &str,
+    operation: Operation,
+) -> Result<Right, ClientError> {
+    right_in(&client.refresh_by(&question(topic)).await?, operation)
 }
 
 /// Asks the gateway's own broker first, so that another broker which hangs delays no message.
@@ -104,7 +113,7 @@ async fn ask_nearest(client: &ClusterClient, topic: &str) -> Result<Right, Clien
         connection.call(&question(topic), client.request_timeout()).await
     };
     match timeout(LOGIN_PATIENCE, asking).await {
-        Ok(Ok(answer)) => right_in(&answer),
+        Ok(Ok(answer)) => right_in(&answer, Operation::Read),
         _ => ask(client, topic).await,
     }
 }
@@ -119,10 +128,10 @@ fn question(topic: &str) -> MetadataRequest {
     }
 }
 
-fn right_in(answer: &MetadataResponse) -> Result<Right, ClientError> {
+fn right_in(answer: &MetadataResponse, operation: Operation) -> Result<Right, ClientError> {
     let Some(topic) = answer.topics.first() else { return Ok(Right::Denied) };
     match ClientError::check(topic.error_code, None) {
-        Ok(()) if topic.topic_authorized_operations & Operation::Read.bit() != 0 => Ok(Right::Read),
+        Ok(()) if topic.topic_authorized_operations & operation.bit() != 0 => Ok(Right::Granted),
         Ok(()) => Ok(Right::Denied),
         Err(error) => match error.code() {
             Some(ErrorCode::TopicAuthorizationFailed) => Ok(Right::Denied),

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_model::mqtt_topics::{REJECTED, source_of_retained};
+
 use super::filter::{covers, matches, overlap};
 
 /// The setting that lists the routes.
@@ -18,7 +20,7 @@ pub enum Target {
     /// The operator does not want the message.
     Dropped,
     NoRoute,
-    /// The message is above the packet limit, so its payload was not kept.
+    /// The message is above the packet limit, or has too many user properties.
     Oversized,
 }
 
@@ -133,6 +135,9 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     if matches!(topic, "" | "." | "..") || topic.len() > 249 || !topic.chars().all(is_legal) {
         return Err("name a topic of up to 249 letters, digits, dots, underscores and hyphens");
     }
+    if topic == REJECTED || source_of_retained(topic).is_some() {
+        return Err("name a topic of your own, because the gateway itself writes to this one");
+    }
     Ok((filter.to_owned(), Target::Topic(topic.into())))
 }
 
@@ -215,7 +220,17 @@ mod tests {
 
     #[test]
     fn a_bad_route_is_named() {
-        for entry in ["a", ":t", "a:", "a/#/b:t", "a#:t", "+a:t", "a:b/c", "a:.."] {
+        for entry in [
+            "a",
+            ":t",
+            "a:",
+            "a/#/b:t",
+            "a#:t",
+            "+a:t",
+            "a:b/c",
+            "a:..",
+            "a:millrace-mqtt-rejected",
+        ] {
             let error = Routes::parse(&format!("good:t,{entry}")).unwrap_err();
             assert!(error.contains(&format!("\"{entry}\"")), "{error}");
         }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_model::mqtt_topics::source_of_retained;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, Offset, TopicId, map_of};
 
+use super::copies::{Copies, Support};
 use super::retained::Erasures;
 use super::rights::{self, Right};
 use crate::logins::LoginError;
@@ -20,8 +22,10 @@ pub struct Survey {
     pub ends: BTreeMap<i32, Offset>,
     /// The high watermarks of the partitions in `ends`.
     pub high_watermarks: BTreeMap<i32, Offset>,
-    /// `None` if the brokers have not told them.
+    /// `None` if the topic does not exist.
     pub erasures: Option<Erasures>,
+    /// Whether each retained message has a copy.
+    pub has_copies: bool,
 }
 
 /// Why a feed cannot go on with a login.
@@ -37,10 +41,10 @@ impl Survey {
     pub async fn take(
         client: &ClusterClient,
         topic: &str,
-        needs_erasures: bool,
+        copies: &Copies,
     ) -> Result<Survey, ReadFailure> {
         match rights::ask(client, topic).await? {
-            Right::Read => {}
+            Right::Granted => {}
             Right::Denied => return Err(ReadFailure::Denied),
             Right::NoTopic => return Ok(Survey::default()),
         }
@@ -58,8 +62,9 @@ impl Survey {
         let high_watermarks = lists.next().unwrap_or_default();
         drop(lists);
         ends.retain(|index, _| starts.contains_key(index) && high_watermarks.contains_key(index));
-        let erasures = erasures(client, topic).await;
-        let erasures = if needs_erasures { Some(erasures?) } else { erasures.ok() };
+        let erasures = Some(erasures(client, topic).await?);
+        let has_copies =
+            copies.topic_of(topic).is_some() && copies.support(client).await? == Support::Full;
         Ok(Survey {
             id: Some(metadata.id),
             partitions: partitions.len() as i32,
@@ -67,6 +72,7 @@ impl Survey {
             ends,
             high_watermarks,
             erasures,
+            has_copies,
         })
     }
 
@@ -81,7 +87,8 @@ async fn erasures(client: &ClusterClient, topic: &str) -> Result<Erasures, Clien
         Err(ClientError::NeedsMillrace { .. }) => Vec::new(),
         all => all?,
     };
-    let own = all.iter().filter(|erasure| erasure.topics.iter().any(|name| name == topic));
+    let is_own = |name: &String| source_of_retained(name).unwrap_or(name) == topic;
+    let own = all.iter().filter(|erasure| erasure.topics.iter().any(is_own));
     Ok(own
         .map(|erasure| (erasure.id, erasure.completed_at.or(erasure.cancelled_at).is_none()))
         .collect())

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_model::Principal;
 use millrace_model::limits::MIN_CLIENT_BYTES_PER_SECOND;
+use millrace_model::mqtt_topics::REJECTED;
 use millrace_testkit::cases;
 use mqtt_proto::{Pid, QosPid, TopicName, v3, v5};
 use proptest::collection::vec;
@@ -22,10 +23,11 @@ use super::device::Device;
 use super::inbox::{Inbox, Need};
 use super::lane::{Outcome, Write};
 use super::limits::{
-    DELIVERY_LIMIT, MAX_FILTERS_PER_PACKET, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, STALL,
-    USER_BYTES,
+    DELIVERY_LIMIT, MAX_FILTERS_PER_PACKET, OWN_BYTES, RECEIVE_MAXIMUM, REJECTED_BYTES_PER_SECOND,
+    RETRY_PAUSE, STALL, USER_BYTES,
 };
 use super::reason::Reason;
+use super::rejected::Pace;
 use super::routes::Routes;
 use super::wire::{self, Reply, Version};
 
@@ -42,9 +44,9 @@ struct Bench {
 impl Bench {
     fn new(version: Version) -> Bench {
         let now = Instant::now();
-        let routes = Arc::new(Routes::parse("s/#:readings,o/#:other").unwrap());
+        let routes = Arc::new(Routes::parse("s/#:readings,o/#:other,n/#:!drop").unwrap());
         let budget = Arc::new(Budget::new(usize::MAX, 0));
-        let inbox = Inbox::new(version, 1000, Vec::new(), budget.open(&Principal::anonymous()));
+        let inbox = Inbox::new(version, 1000, Vec::new(), &budget, &Principal::anonymous());
         let device = Device::new(version, routes, Duration::from_secs(10), now);
         Bench { version, device, inbox, budget, now }
     }
@@ -301,8 +303,8 @@ fn the_filters_of_a_packet_have_a_limit_and_their_memory_is_counted() {
     {
         let mut bench = Bench::new(Version::V3);
         bench.budget = Arc::new(Budget::new(0, 300_000));
-        let account = bench.budget.open(&Principal::anonymous());
-        bench.inbox = Inbox::new(Version::V3, 300_000, Vec::new(), account);
+        bench.inbox =
+            Inbox::new(Version::V3, 300_000, Vec::new(), &bench.budget, &Principal::anonymous());
         let mut packet = vec![0x82];
         wire::put_number(&mut packet, 2 + 4 * filters);
         bench.feed(&[&packet[..], &[0, 5], &[0, 1, b'a', 1].repeat(filters)].concat());
@@ -374,11 +376,14 @@ fn the_answers_of_other_topics_pass_a_stalled_one() {
 }
 
 #[test]
-fn a_message_above_the_packet_limit_is_skipped_and_answered() {
-    let large = [&b"\x32\x80\x10\0\x03s/a\0\x07"[..], &[0; 2041]].concat();
-    for (version, reply) in
-        [(Version::V3, &[0x40, 2, 0, 7][..]), (Version::V5, &[0x40, 3, 0, 7, 0x83])]
-    {
+fn a_message_above_the_packet_limit_is_skipped_unless_it_must_be_stored() {
+    let cases: [(Version, &[u8], &[u8]); 3] = [
+        (Version::V5, b"\x32\x80\x10\0\x03s/a\0\x07", &[0x40, 3, 0, 7, 0x83]),
+        (Version::V3, b"\x32\x80\x10\0\x03n/a\0\x07", &[0x40, 2, 0, 7]),
+        (Version::V3, b"\x30\x80\x10\0\x03s/a\0\x07", &[]),
+    ];
+    for (version, head, reply) in cases {
+        let large = [head, &[0; 2041]].concat();
         for piece in [1, 700, 9000] {
             let mut bench = Bench::new(version);
             for bytes in [&large[..], &large, &publish(version, 1, 8, "s/a")].concat().chunks(piece)
@@ -387,9 +392,45 @@ fn a_message_above_the_packet_limit_is_skipped_and_answered() {
             }
             assert_eq!(bench.replies(), reply.repeat(2));
             assert_eq!(bench.serials(), [2]);
-            assert_eq!(bench.device.refusals[0].reason, Reason::Oversized);
         }
     }
+}
+
+#[test]
+fn version_3_acknowledges_a_rejected_message_only_when_it_is_stored() {
+    let large = [&b"\x32\x80\x10\0\x03s/a\0\x07"[..], &[0; 2041]].concat();
+    for (packet, payload_bytes) in [(large, 2041), (publish(Version::V3, 1, 7, "elsewhere"), 1)] {
+        for piece in [1, 700, 9000] {
+            let mut bench = Bench::new(Version::V3);
+            for bytes in packet.chunks(piece) {
+                bench.feed(bytes);
+            }
+            let writes = bench.device.window.take_writes(&[], bench.now).unwrap();
+            let stored = &writes.messages[0].message.payload;
+            assert_eq!((&*writes.topic, stored.len()), (REJECTED, payload_bytes));
+            assert!(bench.note(0, Outcome::Failed).is_empty());
+            assert_eq!(bench.serials(), [0]);
+            assert_eq!(bench.note(0, Outcome::Written), [0x40, 2, 0, 7]);
+        }
+    }
+}
+
+#[test]
+fn a_packet_that_is_too_large_to_be_stored_ends_the_connection_unless_it_may_be_dropped() {
+    for (first, name, stays) in [(0x32, b's', false), (0x32, b'n', true), (0x30, b's', true)] {
+        let mut bench = Bench::new(Version::V3);
+        bench.feed(&[first, 0xFF, 0xFF, 0xFF, 0x7F, 0, 3, name, b'/', b'a', 0, 7, 0]);
+        assert_eq!((bench.device.is_open(), bench.replies()), (stays, Vec::new()));
+    }
+}
+
+#[test]
+fn rejected_messages_are_stored_at_a_bounded_rate_that_idle_time_does_not_raise() {
+    let pace = Pace::default();
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let turns = [0, 0, 1, 60, 60].map(|seconds| pace.turn(REJECTED_BYTES_PER_SECOND, at(seconds)));
+    assert_eq!(turns, [0, 1, 2, 60, 61].map(at));
 }
 
 #[test]

@@ -101,7 +101,8 @@ pub enum Request {
         id: u16,
         message: Arc<Message>,
     },
-    /// A PUBLISH above the packet limit or with too many user properties. Only its MQTT topic and QoS count.
+    /// A PUBLISH above the packet limit or with too many user properties. It has its payload only if
+    /// it is to be stored as a rejected message.
     Oversized {
         id: u16,
         message: Arc<Message>,
@@ -166,13 +167,21 @@ pub fn extent(input: &[u8], max_bytes: usize) -> Result<Option<Extent>, Reason> 
 }
 
 /// Like [`extent`], but of a PUBLISH above `max_bytes` it covers only the MQTT topic and the packet
-/// identifier. Also returns the number of bytes behind them, which are to be skipped.
+/// identifier. Also returns the number of bytes behind them. Only version 5 tells a device the limit.
 ///
 /// # Errors
 /// If the length is malformed, or the packet is too large and cannot be skipped.
-pub fn kept_extent(input: &[u8], max_bytes: usize) -> Result<Option<(Extent, usize)>, Reason> {
+pub fn kept_extent(
+    version: Version,
+    input: &[u8],
+    max_bytes: usize,
+) -> Result<Option<(Extent, usize)>, Reason> {
     let is_publish = input.first().is_some_and(|first| first >> 4 == 3);
-    let limit = if is_publish { MAX_PACKET_BYTES } else { max_bytes };
+    let limit = match version {
+        _ if !is_publish => max_bytes,
+        Version::V3 => usize::MAX,
+        Version::V5 => MAX_PACKET_BYTES,
+    };
     let Some(all) = extent(input, limit)? else { return Ok(None) };
     if all.bytes <= max_bytes {
         return Ok(Some((all, 0)));
@@ -186,7 +195,8 @@ pub fn kept_extent(input: &[u8], max_bytes: usize) -> Result<Option<(Extent, usi
     Ok(Some((Extent { bytes, ..all }, all.bytes - bytes)))
 }
 
-/// Reads what [`kept_extent`] has left of a PUBLISH. That part is the same in all versions.
+/// Reads what [`kept_extent`] has left of a PUBLISH, which is the same in all versions, or a whole
+/// PUBLISH of version 3.
 ///
 /// # Errors
 /// If it is malformed.

@@ -16,6 +16,7 @@ use super::gateway::Gateway;
 use super::job::{Job, until};
 use super::lane::Outcome;
 use super::reason::Reason;
+use super::wire::Version;
 use crate::logins::Caller;
 
 /// See the module.
@@ -39,12 +40,13 @@ impl Writing {
         gateway: Arc<Gateway>,
         caller: Arc<Caller>,
         client_id: Arc<str>,
+        version: Version,
         turn: Job<Turn>,
         barred: watch::Receiver<Unfinished>,
     ) -> Writing {
         let (sender, outcomes) = unbounded_channel();
         Writing {
-            courier: Arc::new(Courier { gateway, caller, client_id, outcomes: sender }),
+            courier: Arc::new(Courier { gateway, caller, client_id, version, outcomes: sender }),
             turn: Some(turn),
             barred,
             trips: FuturesUnordered::new(),

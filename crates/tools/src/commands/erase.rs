@@ -5,6 +5,7 @@
 mod judge;
 mod keys;
 mod letters;
+mod mqtt;
 mod orders;
 mod read;
 mod report;
@@ -210,7 +211,7 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
                     "Nothing was erased: the topic {name} is unknown, internal, or hidden from you; \
                      `millrace topics list` shows the topics."
                 ))),
-                None => Ok(names),
+                None => Ok(mqtt::with_retained_copies(cluster, names).await?),
             }
         }
         Some(name) => {

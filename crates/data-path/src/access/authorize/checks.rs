@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, Either, Ready, ready};
 use futures::{StreamExt, stream};
 use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
+use millrace_model::mqtt_topics::{REJECTED, source_of_retained};
 use millrace_model::topic_names::{INTERNAL, MIRROR_NOTES_PREFIX, SCHEMAS};
 use millrace_model::{ErrorCode, Operation, ResourceKind, set_of};
 use tokio::time::Instant;
@@ -201,6 +202,10 @@ impl Subject {
         if principal.kind() == NODE_PRINCIPAL_KIND {
             return Ok(Rule::Node { allows: !principal.is_by_token() && is_for_nodes(request) });
         }
+        // The copies of retained MQTT messages have exactly the permissions of their topic.
+        let source = name.filter(|_| kind == ResourceKind::Topic).and_then(source_of_retained);
+        let name = source.or(name);
+        let request = AccessRequest { operation, kind, name };
         Ok(match &self.authorizer.decider {
             None => Rule::NoAuthorizer,
             Some(_) if self.is_super_user => Rule::SuperUser,
@@ -307,7 +312,7 @@ fn is_for_nodes(request: AccessRequest<&str>) -> bool {
     match (request.operation, request.kind, request.name) {
         (Operation::ClusterAction, ResourceKind::Cluster, _) => true,
         (Operation::Create, ResourceKind::Topic, Some(name)) => {
-            name.starts_with("__") || name == SCHEMAS
+            name.starts_with("__") || name == SCHEMAS || name == REJECTED
         }
         _ => false,
     }

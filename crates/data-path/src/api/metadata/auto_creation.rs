@@ -20,6 +20,7 @@ use millrace_protocol::messages::create_topics_response::{
 use crate::access::authorize::{Grants, NODE_PRINCIPAL_KIND};
 use crate::api::common::dispatch::forward;
 use crate::api::common::internal::is_internal;
+use crate::api::common::mqtt_topics;
 use crate::api::{Context, Session, decode, encode, timeout_from_ms};
 
 /// How long an answer waits for its topics; clients ask again soon.
@@ -38,7 +39,12 @@ pub async fn create_missing<'a>(
     let config = context.node.config();
     let image = context.node.image();
     let is_missing = |name: &&str| describable.allows(name) && image.topic_named(name).is_none();
-    let missing: Vec<&str> = names.iter().copied().filter(is_missing).collect();
+    let (for_mqtt, missing): (Vec<&str>, Vec<&str>) =
+        names.iter().copied().filter(is_missing).partition(|name| mqtt_topics::is_built_in(name));
+    if !for_mqtt.is_empty() {
+        Box::pin(mqtt_topics::create_for_writer(context, &for_mqtt)).await;
+        let _ = tokio::time::timeout(LEADERSHIP_WAIT, wait_for_leaders(context, &for_mqtt)).await;
+    }
     if !config.auto_create_topics || missing.is_empty() {
         return BTreeSet::new();
     }

@@ -13,6 +13,7 @@ pub struct GatewayCounts {
     pub written_records: u64,
     pub failed_records: u64,
     pub dropped_messages: u64,
+    pub rejected_messages: u64,
     pub slow_subscribers: u64,
 }
 
@@ -39,6 +40,7 @@ impl GatewayMetrics {
                 (catalog::GATEWAY_WRITTEN_RECORDS, counts.written_records),
                 (catalog::GATEWAY_FAILED_RECORDS, counts.failed_records),
                 (catalog::GATEWAY_DROPPED_MESSAGES, counts.dropped_messages),
+                (catalog::GATEWAY_REJECTED_MESSAGES, counts.rejected_messages),
                 (catalog::GATEWAY_SLOW_SUBSCRIBERS, counts.slow_subscribers),
             ] {
                 page.add(metric, &[&counts.protocol], value);

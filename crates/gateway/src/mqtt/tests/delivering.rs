@@ -32,6 +32,10 @@ pub fn delivery(record: &ConsumerRecord) -> Delivery {
     Delivery { publication, is_acknowledged: true, retain: false, subscription_ids: Vec::new() }
 }
 
+fn with_qos(qos: u8, offset: i64) -> Delivery {
+    Delivery { is_acknowledged: qos > 0, ..delivery(&record("a", "1", offset)) }
+}
+
 pub fn pop(mailbox: &Mailbox, now: Instant) -> Option<Delivery> {
     mailbox.pop(&mailbox.peek(now)?, now)
 }
@@ -78,14 +82,37 @@ fn a_mailbox_that_overflows_gives_its_memory_back() {
     for offset in 0..20 {
         let now = start + Duration::from_secs(offset as u64);
         for (mailbox, dropped) in [&slow, &quick].into_iter().zip(&mut dropped) {
-            *dropped += mailbox.push(delivery(&record("a", "1", offset)), 1000, now);
+            *dropped += mailbox.push(with_qos(0, offset), 1000, now);
         }
         assert!(pop(&quick, now).is_some());
     }
-    assert_eq!((dropped, slow.behind_since(), quick.behind_since()), ([11, 0], Some(start), None));
-    assert_eq!(pop(&slow, start).unwrap().publication.timestamp, Timestamp(11));
+    assert_eq!((dropped, slow.behind_since(), quick.behind_since()), ([12, 0], Some(start), None));
+    assert_eq!(pop(&slow, start).unwrap().publication.timestamp, Timestamp(12));
     assert!(!slow.needs_pause(start));
-    assert_eq!((slow.drop_queue(), slow.ended(), budget.used()), (8, None, 0));
+    assert_eq!((slow.drop_queue(), slow.ended(), budget.used()), (7, None, 0));
+}
+
+#[test]
+fn a_mailbox_drops_no_message_of_qos_1_without_ending_its_connection() {
+    let budget = Budget::new(30_000);
+    let now = Instant::now();
+    let mixed = Mailbox::new(&budget);
+    for offset in 0..100 {
+        mixed.push(with_qos(u8::from(offset % 30 == 0), offset), 1000, now);
+    }
+    let left = std::iter::from_fn(|| pop(&mixed, now)).filter(|left| left.is_acknowledged);
+    let left = Vec::from_iter(left.map(|left| left.publication.timestamp.get()));
+    assert_eq!((left, mixed.ended()), (vec![0, 30, 60, 90], None));
+
+    let full = Mailbox::new(&budget);
+    for offset in 0..10 {
+        assert_eq!(full.ended(), None);
+        full.push(with_qos(1, offset), 1000, now);
+    }
+    mixed.push(with_qos(1, 0), 1000, now);
+    mixed.drop_queue();
+    assert_eq!([full.ended(), mixed.ended()], [Some(Reason::TooSlow); 2]);
+    assert_eq!((pop(&full, now).is_none(), budget.used()), (true, 0));
 }
 
 #[test]

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use millrace_client::ConsumerRecord;
 use millrace_host::{Budget, Mutex};
-use millrace_model::{Offset, Uuid};
+use millrace_model::{Offset, TopicId, Uuid};
 
 use super::delivering::{delivery, pop, record};
 use super::*;
+use crate::mqtt::copies::as_original;
 use crate::mqtt::filter::matches;
 use crate::mqtt::limits::{FIRST_PAGE_PATIENCE, SLOW_GRACE};
 use crate::mqtt::mailbox::{Mailbox, Series};
 use crate::mqtt::publication::{Delivery, Publication, name_of};
-use crate::mqtt::retained::{Cursor, Request, Retained};
+use crate::mqtt::retained::{Cursor, Request, Retained, Source, Tail};
 
 /// A topic with one subscriber.
 struct Site {
@@ -178,6 +179,49 @@ fn retained_messages_go_with_their_records() {
     assert!(retained.note_erasures(vec![(Uuid::ZERO, true)]));
     retained.clear();
     assert_eq!(site.memory.used(), 0);
+}
+
+/// A topic whose feed is at offset 100, and whose copies are `log`.
+fn site_of_copies(log: Vec<ConsumerRecord>) -> Site {
+    let site = Site { log, ..Site::new(10, &[]) };
+    let mut retained = site.retained.lock();
+    retained.note_source(Source::Copies(TopicId(Uuid::ZERO)));
+    retained.note_positions(BTreeMap::from([(0, Offset(100))]));
+    retained.note_tail(Tail { topic_id: None, next: Offset(site.log.len() as i64) });
+    drop(retained);
+    site
+}
+
+#[test]
+fn a_scan_reads_only_the_copies_and_takes_those_of_a_restored_topic_for_history() {
+    let copy = |name, topic: Uuid, offset: i64| {
+        let mut copy = record(name, "1", 0);
+        copy.headers.push(("mqtt.source".to_owned(), Some(format!("{topic}:0:{offset}").into())));
+        as_original(copy, TopicId(Uuid::ZERO))
+    };
+    let restored = Uuid([7; 16]);
+    let log = vec![copy("a", Uuid::ZERO, 99), copy("b", Uuid::ZERO, 100), copy("c", restored, 500)];
+    let mut site = site_of_copies(log);
+    site.subscribe("#");
+    assert!(site.mailbox.peek(site.now).is_none());
+    assert_eq!(site.retained.lock().scan().unwrap().left, [(0, (Offset(0), Offset(3)))].into());
+    assert_eq!(site.rest(), ["a=1", "c=1"], "the subscriber gets b as a live message");
+}
+
+#[test]
+fn a_late_copy_is_sent_only_if_subscribers_have_missed_its_message() {
+    let mut site = site_of_copies(Vec::new());
+    site.subscribe("#");
+    assert!(site.rest().is_empty());
+    let mut clearing = record("cleared", "", 100);
+    clearing.headers.push(("mqtt.origin".to_owned(), Some("0".into())));
+    site.retained.lock().note_live("cleared", &clearing);
+    site.subscribe("#");
+    let copies = [("missed", 98), ("missed", 97), ("cleared", 99), ("coming", 101)];
+    let sent = copies.map(|(name, offset)| {
+        site.retained.lock().note_copy(name, &record(name, "1", offset)).is_some()
+    });
+    assert_eq!(sent, [true, false, false, false]);
 }
 
 #[test]

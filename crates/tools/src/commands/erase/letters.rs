@@ -59,6 +59,10 @@ impl<'a> DeadLetters<'a> {
                 }
             }
         }
+        if let Some(name) = super::mqtt::rejected_topic(cluster, sources).await? {
+            let search = Search::new(&name, true);
+            topics.push(Letters { search, is_former: false, failure: None });
+        }
         Ok(DeadLetters { cluster, topics })
     }
 
