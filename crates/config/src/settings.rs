@@ -82,7 +82,7 @@ impl Settings {
         let mut settings = self.with_dynamic(for_all, own.unwrap_or(&NO_CONFIGS));
         if let Some(me) = id.and_then(|id| image.broker(id)) {
             let others = image.brokers().filter(|other| other.id != me.id);
-            let others = Vec::from_iter(others.map(|other| &other.deletion_defaults));
+            let others = Vec::from_iter(others.map(|other| &other.file_defaults));
             let replacements = deletion_defaults::replacements(&self.deletion_defaults(), &others);
             settings.confirmed = Arc::new(canonical(&replacements));
             settings.of_others = Arc::new(canonical(&deletion_defaults::shared_by(&others)));

@@ -37,7 +37,7 @@ pub struct Broker {
     pub node_listener: Option<String>,
     /// The values of its properties file that need the agreement of a second broker, by name: the defaults by which
     /// it deletes records, and its safety settings. A safety setting that the file does not name has an empty value.
-    pub deletion_defaults: BTreeMap<String, String>,
+    pub file_defaults: BTreeMap<String, String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What the broker can run, sorted by name.

@@ -72,7 +72,7 @@ pub(crate) fn decode_controller(
 }
 
 pub(crate) fn encode_registration(registration: &Registration) -> wire::Registration {
-    let defaults = registration.deletion_defaults.clone().into_iter();
+    let defaults = registration.file_defaults.clone().into_iter();
     wire::Registration {
         incarnation: encode_uuid(registration.incarnation.0),
         listeners: registration.listeners.iter().map(encode_listener).collect(),
@@ -88,9 +88,7 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         },
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
-        deletion_defaults: defaults
-            .map(|(name, value)| wire::DeletionDefault { name, value })
-            .collect(),
+        file_defaults: defaults.map(|(name, value)| wire::FileDefault { name, value }).collect(),
     }
 }
 
@@ -115,7 +113,7 @@ pub(crate) fn decode_registration(
 ) -> Result<Registration, Malformed> {
     let listeners = registration.listeners.into_iter().map(decode_listener);
     let features = registration.features.into_iter().map(decode_feature);
-    let defaults = registration.deletion_defaults.into_iter();
+    let defaults = registration.file_defaults.into_iter();
     Ok(Registration {
         id,
         cluster_id: cluster_id.to_owned(),
@@ -126,7 +124,7 @@ pub(crate) fn decode_registration(
         directories: decode_directories(&registration.directories)?,
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
-        deletion_defaults: defaults.map(|default| (default.name, default.value)).collect(),
+        file_defaults: defaults.map(|default| (default.name, default.value)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(BrokerEpoch),
         is_sealed: registration.is_sealed,
         logs: match registration.logs {

@@ -28,8 +28,8 @@ pub struct Registration {
     pub listeners: Vec<Listener>,
     /// The name of the listener on which it serves other nodes; an older release sends none.
     pub node_listener: Option<String>,
-    /// See [`Broker::deletion_defaults`].
-    pub deletion_defaults: BTreeMap<String, String>,
+    /// See [`Broker::file_defaults`].
+    pub file_defaults: BTreeMap<String, String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What the broker can run.
@@ -196,10 +196,10 @@ impl Draft {
 
 /// `broker` with the listeners, defaults, rack and features of `registration`.
 fn updated(broker: Broker, registration: &Registration) -> Broker {
-    let Registration { listeners, node_listener, deletion_defaults, rack, mut features, .. } =
+    let Registration { listeners, node_listener, file_defaults, rack, mut features, .. } =
         registration.clone();
     features.sort();
-    Broker { listeners, node_listener, deletion_defaults, rack, features, ..broker }
+    Broker { listeners, node_listener, file_defaults, rack, features, ..broker }
 }
 
 fn check_directories(image: &Image, registration: &Registration) -> Result<(), Refusal> {

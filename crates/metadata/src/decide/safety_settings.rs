@@ -39,7 +39,7 @@ fn replacement(image: &Image, setting: SafetySetting) -> Option<&str> {
     let mut wishes = Vec::new();
     for broker in image.brokers() {
         // A broker of release 0.5.0 does not register its values.
-        wishes.push(match broker.deletion_defaults.get(setting.name()).map(String::as_str) {
+        wishes.push(match broker.file_defaults.get(setting.name()).map(String::as_str) {
             None => present,
             Some("") => without_line,
             Some(value) => value,

@@ -38,7 +38,7 @@ pub struct Delta {
     pub topics_deleted: Vec<Arc<Topic>>,
     /// Partitions that are new, changed or gone.
     pub partitions: PartitionDelta,
-    /// Resources whose settings changed. The cluster is among them if other [`Broker::deletion_defaults`] may hold.
+    /// Resources whose settings changed. The cluster is among them if other [`Broker::file_defaults`] may hold.
     pub configs: Vec<Resource>,
     /// Features whose finalized version changed.
     pub features: Vec<String>,
@@ -94,22 +94,20 @@ impl Delta {
                 _ => {}
             }
         }
-        if delta.changes_deletion_defaults(old, new)
-            && !delta.configs.contains(&Resource::cluster())
-        {
+        if delta.changes_file_defaults(old, new) && !delta.configs.contains(&Resource::cluster()) {
             delta.configs.push(Resource::cluster());
         }
         delta
     }
 
     /// Whether a broker has registered other defaults, and the brokers disagree in one of the two images.
-    fn changes_deletion_defaults(&self, old: &Image, new: &Image) -> bool {
+    fn changes_file_defaults(&self, old: &Image, new: &Image) -> bool {
         let has_changed = |change: &Changed<BrokerId, Arc<Broker>>| {
-            let before = change.before.as_ref().map(|broker| &broker.deletion_defaults);
-            before != change.after.as_ref().map(|broker| &broker.deletion_defaults)
+            let before = change.before.as_ref().map(|broker| &broker.file_defaults);
+            before != change.after.as_ref().map(|broker| &broker.file_defaults)
         };
         let has_disagreement = |image: &Image| {
-            let all = image.brokers().map(|broker| &broker.deletion_defaults);
+            let all = image.brokers().map(|broker| &broker.file_defaults);
             let mut registered = all.filter(|defaults| !defaults.is_empty());
             registered.next().is_some_and(|first| registered.any(|other| other != first))
         };

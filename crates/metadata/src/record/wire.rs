@@ -153,7 +153,7 @@ struct Node {
     #[prost(string, optional, tag = "13")]
     node_listener: Option<String>,
     #[prost(btree_map = "string, string", tag = "14")]
-    deletion_defaults: BTreeMap<String, String>,
+    file_defaults: BTreeMap<String, String>,
 }
 const NODE_TAGS: u32 = 14;
 

@@ -21,7 +21,7 @@ pub fn registration(id: i32, incarnation: u128) -> Registration {
         incarnation: Incarnation(uuid(incarnation)),
         listeners: node.listeners,
         node_listener: None,
-        deletion_defaults: Default::default(),
+        file_defaults: Default::default(),
         rack: None,
         features: node.features,
         directories: node.directories,

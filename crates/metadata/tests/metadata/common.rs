@@ -48,7 +48,7 @@ pub fn broker(id: i32, epoch: i64) -> Broker {
             security_protocol: 0,
         }],
         node_listener: None,
-        deletion_defaults: Default::default(),
+        file_defaults: Default::default(),
         rack: None,
         features: FeatureRange::supported(),
         directories: vec![dir(id)],

@@ -201,7 +201,7 @@ fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
         incarnation: Incarnation(uuid(fresh)),
         listeners: known.listeners.clone(),
         node_listener: None,
-        deletion_defaults: Default::default(),
+        file_defaults: Default::default(),
         rack: None,
         features: FeatureRange::supported(),
         directories: vec![directory],

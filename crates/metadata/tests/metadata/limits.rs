@@ -61,7 +61,7 @@ fn broker() -> impl Strategy<Value = Broker> {
         incarnation: Incarnation(incarnation),
         listeners: lists.0,
         node_listener: rack.as_ref().map(|text| text.chars().rev().collect()),
-        deletion_defaults: rack.iter().map(|text| (text.clone(), text.repeat(2))).collect(),
+        file_defaults: rack.iter().map(|text| (text.clone(), text.repeat(2))).collect(),
         rack,
         features: lists.1,
         directories: lists.2,

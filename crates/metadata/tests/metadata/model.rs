@@ -306,7 +306,7 @@ impl World {
             incarnation: Incarnation(uuid(fresh)),
             listeners: vec![],
             node_listener: None,
-            deletion_defaults: Default::default(),
+            file_defaults: Default::default(),
             rack: None,
             features: FeatureRange::supported(),
             directories: vec![node.directory],

@@ -23,7 +23,7 @@ fn formed(setting: SafetySetting, value: &str) -> Image {
 fn register(image: &mut Image, id: i32, setting: SafetySetting, value: &str) {
     let mut registration = registration(id, 0x1000 + id as u128);
     if value != "0.5.0" {
-        registration.deletion_defaults.insert(setting.name().to_owned(), value.to_owned());
+        registration.file_defaults.insert(setting.name().to_owned(), value.to_owned());
     }
     let sessions = Sessions::new(Duration::from_secs(1));
     commit(image, |image| register_broker(image, &sessions, &registration, Duration::ZERO))

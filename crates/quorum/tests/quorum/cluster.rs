@@ -501,7 +501,7 @@ impl Cluster {
             directories: vec![DirectoryId(Uuid([id as u8; 16]))],
             has_offline_directories: false,
             node_listener: None,
-            deletion_defaults: Default::default(),
+            file_defaults: Default::default(),
             clean_shutdown_epoch: None,
             is_sealed: false,
             logs: Default::default(),

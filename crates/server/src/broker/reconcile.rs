@@ -343,7 +343,7 @@ pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) 
         tracing::warn!("the dynamic setting {name:?} has no effect in Millrace");
     }
     // The controller may still adopt the values of a file that this broker has not registered yet.
-    let registered = image.broker(node.id).map(|broker| &broker.deletion_defaults);
+    let registered = image.broker(node.id).map(|broker| &broker.file_defaults);
     if !config.is_broker || registered == Some(&config.settings.file_defaults()) {
         config.settings.warn_about_unused_safety_settings(image);
     }

@@ -48,7 +48,7 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
         incarnation: node.incarnation,
         listeners: advertised(resources, |name| !resources.config.is_controller_listener(name)),
         node_listener: Some(resources.config.inter_broker_listener.clone()),
-        deletion_defaults: resources.config.settings.file_defaults(),
+        file_defaults: resources.config.settings.file_defaults(),
         rack: resources.config.rack.clone(),
         features,
         directories: online.iter().map(|directory| directory.id).collect(),

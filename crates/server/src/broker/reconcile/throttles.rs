@@ -155,7 +155,7 @@ pub(super) mod tests {
     fn register(id: i32) -> Record {
         Record::RegisterBroker(Broker {
             node_listener: None,
-            deletion_defaults: Default::default(),
+            file_defaults: Default::default(),
             id: BrokerId(id),
             epoch: BrokerEpoch(i64::from(id)),
             incarnation: Incarnation(Uuid([id as u8; 16])),
