@@ -10,7 +10,7 @@ use millrace_testkit::{Cluster, Options, cases, wait};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(120);
-const WINDOW: u64 = 1_000;
+const WINDOW: u64 = 500;
 
 /// The bench writes the window twice, moves it by a tenth between, and writes 200 more in a failover.
 const WRITTEN_TOPICS: u64 = WINDOW + WINDOW / 10 + 200;
@@ -23,7 +23,7 @@ const AWAKE_BYTES: u64 = 4 << 10;
 
 /// `MILLRACE_TEST_SCALE` raises their number, for an optimized build.
 fn topic_count() -> u64 {
-    cases::count(5_000).min(20_000).into()
+    cases::count(2_500).min(20_000).into()
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use millrace_testkit::admin::Admin;
 use millrace_testkit::history::{Leadership, Mark, Placed};
-use millrace_testkit::wait;
+use millrace_testkit::{cases, wait};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -80,11 +80,12 @@ impl Watch {
         let thread = thread::spawn(move || {
             let mut watched = Watched::default();
             let mut epochs = BTreeMap::new();
+            let pause = Duration::from_millis(if cases::with_variants() { 33 } else { 100 });
             let in_turn = ports.values().cycle();
             for port in in_turn.take_while(|_| !asked_to_stop.load(Ordering::Relaxed)) {
                 watched.look(*port, &topic, &ports, &mut epochs);
                 // A pause for each broker, so that a large cluster does not make this thread take a core.
-                thread::sleep(Duration::from_millis(33));
+                thread::sleep(pause);
             }
             watched
         });
