@@ -102,6 +102,8 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let origin = Origin::of(snapshot, &manifest, args);
     narrow(&mut manifest, args)?;
     let cluster = &args.bootstrap.cluster("restore")?;
+    // The checks of settings ask one of the brokers that this finds.
+    cluster.refresh(Some(&[]), false).await?;
     rename::apply(&mut manifest, &args.rename)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output

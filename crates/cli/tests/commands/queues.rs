@@ -196,7 +196,7 @@ fn a_restored_queue_goes_on_at_its_start_offset() {
     let new = Node::start(ALONE);
     let restore = format!("millrace restore {}/saved", old.folder.path().display());
     // The queue's settings come along with a selection too, or it would have no dead letters.
-    check(&new, &format!("{restore} --topic 'jobs.*'"), 0, &["Restored 2 topic(s), 1 group(s)"]);
+    check(&new, &format!("{restore} --topic '.*'"), 0, &["Restored 2 topic(s), 1 group(s)"]);
     wait_for(&new, 2, 1);
     assert_eq!(expect(&new, &format!("{TAKE} --max-messages 1")), "3\n");
     check(&new, &restore, 0, &["0 group(s)"]);

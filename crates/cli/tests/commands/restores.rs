@@ -169,15 +169,16 @@ fn an_erasure_that_the_cluster_or_a_newer_backup_knows_stops_a_restore() {
 #[test]
 fn a_restored_topic_is_not_more_open_than_the_saved_one() {
     let node = Node::start(OPEN_AUTHORIZER);
-    let allow = "millrace acls --add --allow-principal User:ANONYMOUS --operation All --topic";
+    let deny = "millrace acls --add --deny-principal User:bob --operation Read --topic";
     expect(&node, "millrace topics create grades; echo a | millrace produce grades");
-    expect(&node, &format!("{allow} grades"));
+    expect(&node, "millrace acls --add --allow-principal 'User:*' --operation All --topic '*'");
+    expect(&node, &format!("{deny} grades"));
     wait_for(&node, "millrace acls --list | grep grades");
     expect(&node, "millrace backup saved");
     let restore = "millrace restore saved --topic grades --rename grades=copy";
-    check(&node, restore, 1, &["ACLs protect grades in the backup", "Add the ACLs for copy"]);
+    check(&node, restore, 1, &["denies User:bob access to grades", "lacks that ACL for copy"]);
     check(&node, &format!("{restore} --skip acls --dry-run"), 0, &[]);
-    expect(&node, &format!("{allow} copy"));
+    expect(&node, &format!("{deny} copy"));
     wait_for(&node, "millrace acls --list | grep copy");
     check(&node, restore, 0, &["Restored 1 topic(s)"]);
 
