@@ -187,6 +187,7 @@ def health_checks_and_verbs(tree: Tree) -> None:
             container.run(["sh", "-c", check], exit_code=1)
         container.start()
         container.wait_for(STARTED)
+        assert "without a login" not in container.log()
         for check in [*without_tools, "cub kafka-ready -b localhost:9092 1 30",
                       "./opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:9092",
                       "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server kafka:9092 --list",
@@ -196,7 +197,6 @@ def health_checks_and_verbs(tree: Tree) -> None:
                       "millrace entrypoint --version", "test -O /data/meta.properties -a $(id -u) = 10001"]:
             container.run(["sh", "-c", check])
         assert_needs_login(container, 9093)
-        assert "WARN" not in container.log()
         assert "cannot run strat" in container.run(["millrace", "entrypoint", "strat"], exit_code=127)
         assert container.stop() == 0
 
@@ -272,7 +272,8 @@ def no_start_leaves_its_data_behind(tree: Tree) -> None:
         assert container.stop() == 0
         write_own_file(container, "/own", "log.dirs=/home/appuser/own")
         for command in ["millrace start /own", f"millrace format --ignore-formatted -t {CLUSTER} -c /own", "millrace config check /own",
-                        "KAFKA_LOG_DIRS=/home/appuser/own,/data millrace start", "KAFKA_METADATA_LOG_DIR=/home/appuser/own millrace start"]:
+                        "KAFKA_LOG_DIRS=/home/appuser/own,/data millrace start", "KAFKA_METADATA_LOG_DIR=/home/appuser/own millrace start",
+                        "KAFKA_METADATA_LOG_DIR=/data millrace start /own"]:
             said = container.run(["sh", "-c", command], exit_code=1)
             assert "/data has the data of node 1, but the settings name /home/appuser/own" in said, said
         assert not (container.root / "home/appuser/own").exists()

@@ -17,8 +17,8 @@ const IDENTITY: &str = "meta.properties";
 /// The file that only the metadata directory has.
 const BOOTSTRAP: &str = "bootstrap.properties";
 
-/// The file that only a log directory has.
-const REPLICAS: &str = "millrace.replicas";
+/// The file that a log directory has after its first use.
+const LOCK: &str = ".lock";
 
 /// Checks that the node would not leave its data in the image's directory behind. Waits for the disk.
 ///
@@ -57,7 +57,7 @@ pub fn check(sources: &Sources, config: &Config) -> Result<(), String> {
             if has_own_metadata_dir { "KAFKA_METADATA_LOG_DIR" } else { "KAFKA_LOG_DIRS" };
         return refusal(variable, std::slice::from_ref(&config.metadata_log_dir));
     }
-    if image.join(REPLICAS).exists() && config.is_broker && !config.log_dirs.iter().any(keeps_data)
+    if image.join(LOCK).exists() && config.is_broker && !config.log_dirs.iter().any(keeps_data)
     {
         return refusal("KAFKA_LOG_DIRS", &config.log_dirs);
     }
