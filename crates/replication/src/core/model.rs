@@ -225,7 +225,8 @@ fn repairing_without_a_new_leadership_is_noticed() {
         wipes: false,
         ..Setup::new(2, 1)
     };
-    check_noticed(setup, MEMBER_LACKS);
+    // Where replicas are verified, these walks end only at an assertion of the core, which does not count.
+    check_noticed(setup.unverifying(), MEMBER_LACKS);
 }
 
 /// A broker epoch that went unnoticed, of a follower whose disk was wiped.
