@@ -1,4 +1,4 @@
-//! The coordinator of a group is killed with -9 while its members read and commit, thrice in turn:
+//! The coordinator of a group is killed with -9 while its members read and commit, several times:
 //! they go on with the next leader of the group's partition of `__consumer_offsets`, and nothing
 //! that was committed goes back. The same with brokers that stop in order.
 
@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 
 use millrace_testkit::{Cluster, Options, timing};
 use millrace_tests::groups::{GroupRun, Protocol};
-use millrace_tests::report;
+use millrace_tests::{report, rounds};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn coordinators_die(protocol: Protocol, name: &str) {
     let mut cluster = Cluster::start(&Options::three());
     let run = GroupRun::of_three(&cluster, name, protocol);
-    for round in 1..=3 {
+    for round in 1..=rounds(2) {
         let coordinator = run.coordinator(&cluster);
         cluster.kill(coordinator);
         let silent = run.first_commit_after(SystemTime::now());

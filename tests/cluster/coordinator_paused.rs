@@ -89,7 +89,7 @@ fn paused_coordinator_gives_no_old_offset() {
         configs: Vec::new(),
     };
     wait::until("the topic to be made", MINUTE, || cluster.admin().create_topic(&topic));
-    for round in 0..4 {
+    for round in 0..millrace_tests::rounds(2) {
         let controller = cluster.controller();
         let group = wait::until("a group", MINUTE, || group_of(&cluster, controller));
         cluster.wait_in_sync(OFFSETS, MINUTE);

@@ -4,13 +4,15 @@
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options};
+use millrace_tests::load::SHORT_LINGER_MS;
 use millrace_tests::{Run, Workload};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
 fn leader_killed_while_acks_all() {
-    let mut run = Run::start("leader killed", &Options::three(), &Workload::default());
+    let workload = Workload::default().with_producer("linger.ms", SHORT_LINGER_MS);
+    let mut run = Run::start("leader killed", &Options::three(), &workload);
     let (leader, _) = run.leader_and_controller();
     run.strike(leader, Cluster::kill);
     run.wait_progress(MINUTE);

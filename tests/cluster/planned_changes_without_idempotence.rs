@@ -16,7 +16,8 @@ fn elections_moves_and_a_stop_double_no_record() {
         .with_producer("enable.idempotence", "false")
         .with_producer("linger.ms", "0")
         .with_producer("socket.timeout.ms", "60000");
-    let mut run = Run::start("planned changes", &Options::three(), &workload);
+    // On a busy machine, a short session could expire, and that is no planned change.
+    let mut run = Run::start("planned changes", &Options::three().default_times(), &workload);
     let partitions: Vec<i32> = (0..workload.partitions).collect();
     // A follower leaves and returns; the leader leaves and returns.
     for replicas in [&[1, 2, 3][..], &[1, 2], &[1, 2, 3], &[2, 3], &[1, 2, 3]] {

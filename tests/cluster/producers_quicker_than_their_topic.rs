@@ -9,13 +9,13 @@ use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::load::{Load, Pace};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const TOPICS: u32 = 12;
+const TOPICS: usize = 6;
 const PARTITIONS: i32 = 24;
 
 #[test]
 fn producers_quicker_than_their_topic() {
     let cluster = Cluster::start(&Options::three());
-    for number in 0..TOPICS {
+    for number in 0..millrace_tests::rounds(TOPICS) {
         write_while_it_is_made(&cluster, &format!("new-{number}"));
     }
 }

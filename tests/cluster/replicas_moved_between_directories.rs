@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_testkit::admin::{Admin, DirectoryState, NodeId};
 use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::run::TOPIC;
-use millrace_tests::{Run, Workload};
+use millrace_tests::{Run, Workload, rounds};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -51,14 +51,14 @@ fn replicas_moved_between_directories() {
     let (victim, _) = run.leader_and_controller();
     let places: [PathBuf; 2] =
         [run.cluster.node(victim).data().to_owned(), options.more_data[&victim][0].clone()];
-    for round in 0..4 {
+    for round in 0..rounds(2) {
         let to = &places[round % 2];
         begin(&run.cluster, victim, to);
         wait_moved(&run.cluster, victim, to);
         run.cluster.wait_in_sync(TOPIC, MINUTE);
         run.wait_progress(MINUTE);
     }
-    for round in 0..3 {
+    for round in 0..rounds(2) {
         begin(&run.cluster, victim, &places[round % 2]);
         run.strike(victim, Cluster::kill);
         run.cluster.restart(victim);

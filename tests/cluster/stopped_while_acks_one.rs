@@ -15,7 +15,8 @@ fn stopped_while_acks_one() {
         .with_producer("enable.idempotence", "false")
         .with_producer("linger.ms", "0")
         .with_producer("acks", "1");
-    let mut run = Run::start("stopped, acks=1", &Options::three(), &workload);
+    // On a busy machine, a short session could expire, which may lose records with acks=1.
+    let mut run = Run::start("stopped, acks=1", &Options::three().default_times(), &workload);
     for id in run.cluster.ids() {
         run.strike(id, Cluster::stop);
         run.wait_progress(MINUTE);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_testkit::Options;
 use millrace_tests::run::TOPIC;
-use millrace_tests::{Run, Workload};
+use millrace_tests::{Run, Workload, rounds};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -15,7 +15,7 @@ fn two_fast_leader_changes() {
     workload.pace.per_second = 200;
     let mut run = Run::start("fast leader changes", &Options::three(), &workload);
     let (victim, _) = run.leader_and_controller();
-    for _ in 0..4 {
+    for _ in 0..rounds(2) {
         run.strike(victim, |cluster, node| {
             cluster.kill(node);
             cluster.restart(node);

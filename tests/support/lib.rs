@@ -28,7 +28,7 @@ pub mod workload;
 #[cfg(feature = "processes")]
 pub use outcome::Outcome;
 #[cfg(feature = "processes")]
-pub use run::Run;
+pub use run::{Run, rounds};
 #[cfg(feature = "processes")]
 pub use small_disk::SmallDisk;
 #[cfg(feature = "processes")]

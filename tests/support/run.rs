@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use millrace_testkit::admin::{NewTopic, NodeId};
 use millrace_testkit::history::{self, History};
-use millrace_testkit::{Cluster, Options, replicas, wait};
+use millrace_testkit::{Cluster, Options, cases, replicas, wait};
 
 use crate::load::Load;
 use crate::outcome::Outcome;
@@ -14,6 +14,11 @@ use crate::workload::Workload;
 
 /// The topic of every run.
 pub const TOPIC: &str = "load";
+
+/// How often a scenario repeats a step. A run with all variants repeats it twice as often.
+pub fn rounds(usual: usize) -> usize {
+    if cases::with_variants() { 2 * usual } else { usual }
+}
 
 /// A cluster under load.
 pub struct Run {

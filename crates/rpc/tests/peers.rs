@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,6 +16,7 @@ use millrace_rpc::{
     Callee, ChannelPurpose, ConnectionFailure, ConnectionState, Dial, NodeIdentity, PeerChannel,
     PeerChannels, PeerIdentity, PeerListener, PeerServer, Routes,
 };
+use millrace_testkit::timing;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -158,7 +159,9 @@ async fn a_refused_connection_fails_at_once_and_the_channel_heals() {
             != Err(ConnectionFailure::Refused(format!("127.0.0.1:{port}")))
         {}
     };
-    tokio::time::timeout(Duration::from_millis(500), refused).await.unwrap();
+    let began = Instant::now();
+    tokio::time::timeout(Duration::from_secs(30), refused).await.unwrap();
+    timing::expect_below("the refusal", began.elapsed(), Duration::from_millis(500));
     let (_server, port, _) = start(callers).await;
     channels.set_address(BrokerId(1), PeerListener::Controller, "127.0.0.1", port);
     append(channel.clone(), 1).await.unwrap();
