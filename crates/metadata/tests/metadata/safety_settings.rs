@@ -109,7 +109,8 @@ fn the_value_of_an_operator_stays_also_after_a_snapshot() {
 
 #[test]
 fn an_upgraded_cluster_keeps_its_values() {
-    let stored = Record::setting(&Resource::cluster(), MinInsyncReplicas.name(), "1");
+    let name = MinInsyncReplicas.name().into();
+    let stored = Record::Config { resource: Resource::cluster(), name, value: Some("1".into()) };
     let mut image = after(&cluster(&[]), vec![stored]);
     register(&mut image, 1, MinInsyncReplicas, "2");
     register(&mut image, 2, MinInsyncReplicas, "2");

@@ -29,10 +29,8 @@ fn set(value: &str) -> ConfigOp {
 #[test]
 fn a_restore_time_needs_level_11_and_outlasts_a_replacement_of_all_settings() {
     let name = "millrace.restore.time.ms";
-    let at_level = |level| {
-        let record = Record::FeatureLevel { name: feature_names::RECORDS.into(), level };
-        after(&sharing_states(&image()), vec![record])
-    };
+    let at_level =
+        |level| with_topic(&cluster_at(level, &[1, 2]), 1, "t", vec![partition(&[1, 2], &[1, 2])]);
     let ops = [(name, set("77")), ("retention.ms", set("5"))];
     assert_eq!(
         alter(&at_level(10), topic(), &ops).unwrap_err().code,
