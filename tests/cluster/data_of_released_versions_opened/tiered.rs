@@ -76,6 +76,8 @@ fn upload(cluster: &Cluster, numbers: std::ops::Range<u32>) {
         let entries = entries.map_err(|error| error.to_string())?.filter_map(Result::ok);
         let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
         let segments = Vec::from_iter(names.filter(|name| name.ends_with(".log")));
-        if segments == [only_segment.as_str()] { Ok(()) } else { Err(format!("{segments:?}")) }
+        // From format 20 on, an empty log has no segment.
+        let is_empty = segments.iter().all(|name| *name == only_segment);
+        if is_empty { Ok(()) } else { Err(format!("{segments:?}")) }
     });
 }
