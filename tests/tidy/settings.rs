@@ -14,7 +14,7 @@ pub const TABLE: &str = include_str!("../../crates/config/src/properties.tsv");
 const BY_KEY: &[&str] = &["config", "coordinator-runtime", "partition", "data-path", "server"];
 
 /// The code of a node that cannot use `config`, and reads settings by their names.
-const BY_NAME: &[&str] = &["console", "gateway", "host", "metadata"];
+const BY_NAME: &[&str] = &["console", "gateway", "host", "metadata", "model"];
 
 /// The console reads its own settings, and those of TLS, behind this prefix.
 const CONSOLE: &str = "millrace.console.";

@@ -97,13 +97,18 @@ impl Node {
         let folder = tempfile::tempdir().unwrap();
         let client_port = ports::free();
         let http_port = ports::free();
-        let controller_port = voter_ports[id - 1];
+        // A node that is no voter is only a broker.
+        let controller_port = voter_ports.get(id - 1).copied().unwrap_or(0);
+        let (roles, controller_listener) = match controller_port {
+            0 => ("broker", String::new()),
+            port => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{port}")),
+        };
         let voters = voter_ports.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{port}"));
         let voters = voters.collect::<Vec<_>>().join(",");
         let properties = format!(
-            "process.roles=broker,controller\nnode.id={id}\n\
+            "process.roles={roles}\nnode.id={id}\n\
              controller.quorum.voters={voters}\n\
-             listeners=PLAINTEXT://127.0.0.1:{client_port},CONTROLLER://127.0.0.1:{controller_port}\n\
+             listeners=PLAINTEXT://127.0.0.1:{client_port}{controller_listener}\n\
              controller.listener.names=CONTROLLER\nlog.dirs=data\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              offsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n\

@@ -9,6 +9,7 @@ use millrace_model::{BrokerId, SafetySetting, set_of};
 
 use crate::deletion_defaults;
 use crate::key::{FitsIn, Key};
+use crate::keys::broker;
 use crate::names::{fold_case, row_of};
 use crate::table::{Effect, Scope, property};
 
@@ -122,6 +123,8 @@ impl Settings {
             let value = self.file_value(setting).unwrap_or_default();
             defaults.insert(setting.name().to_owned(), value.to_owned());
         }
+        let factor = broker::DEFAULT_REPLICATION_FACTOR;
+        defaults.insert(factor.name.to_owned(), self.text(factor).to_owned());
         defaults
     }
 

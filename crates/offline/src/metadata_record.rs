@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use bytes::Bytes;
 use millrace_metadata::{
     Acl, Broker, Doubts, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record,
-    Recovery, SecurityRecord, TierRecord,
+    Recovery, Resource, SecurityRecord, TierRecord,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, Durability, PartitionId, Principal, Uuid,
@@ -121,15 +121,7 @@ fn fields(record: &Record) -> (&'static str, Value) {
             object! {"examples": Value::from_iter(changes.iter().map(partition_change))},
         ),
         Record::ListChange { change, others } => ("ListChange", list_change(change, others)),
-        Record::Config { resource, name, value } => (
-            "Config",
-            object! {
-                "resourceType": resource.kind.code(),
-                "resourceName": resource.name.as_str(),
-                "name": name.as_str(),
-                "value": value.as_deref(),
-            },
-        ),
+        Record::Config { resource, name, value } => ("Config", config(resource, name, value)),
         Record::SettingFromFiles { setting, value } => {
             ("SettingFromFiles", object! {"name": setting.name(), "value": value.as_deref()})
         }
@@ -140,6 +132,15 @@ fn fields(record: &Record) -> (&'static str, Value) {
         Record::Security(record) => security(record),
         Record::Tier(record) => tier(record),
         Record::Erasure(record) => erasure(record),
+    }
+}
+
+fn config(resource: &Resource, name: &str, value: &Option<String>) -> Value {
+    object! {
+        "resourceType": resource.kind.code(),
+        "resourceName": resource.name.as_str(),
+        "name": name,
+        "value": value.as_deref(),
     }
 }
 

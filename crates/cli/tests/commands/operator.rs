@@ -69,6 +69,24 @@ fn one_command_finalizes_every_level_that_doctor_names() {
 }
 
 #[test]
+fn the_files_of_two_brokers_win_over_the_weaker_file_of_the_controller() {
+    let voter = [ports::free()];
+    let stricter = "min.insync.replicas=2\ndefault.replication.factor=5";
+    let mut nodes = Vec::new();
+    for (id, file, expected) in [
+        (1, "", ["ReplicationFactor: 1", "min.insync.replicas=1"]),
+        (2, stricter, ["ReplicationFactor: 1", "min.insync.replicas=1"]),
+        (3, stricter, ["ReplicationFactor: 3", "min.insync.replicas=2"]),
+    ] {
+        let mut node = Node::launch(id, &voter, file);
+        node.wait_logged("Kafka Server started");
+        let line = format!("millrace topics create t{id} {AT} && millrace topics describe t{id} {AT}");
+        node.check(&line, 0, &expected);
+        nodes.push(node);
+    }
+}
+
+#[test]
 fn a_changed_file_changes_the_cluster_until_an_operator_sets_the_value() {
     let mut node = Node::start("millrace.durability=page-cache");
     let describe = format!("millrace configs {AT} --describe --broker-defaults");

@@ -5,16 +5,18 @@
 //!
 //! A name that occurs twice in a request is refused, the others are not; where two names differ
 //! only in dots and underscores the second is refused, which Kafka overlooks within one request.
-//! The defaults and the settings that a topic inherits are those of the controller, as in Kafka.
+//! The defaults and the settings that a topic inherits are those of the controller, as in Kafka. Only a higher
+//! `default.replication.factor` of the brokers wins over the controller's.
 //! Create topic policies (`create.topic.policy.class.name`) are left out.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use millrace_config::rules::TableRules;
 use millrace_config::topic::overrides;
-use millrace_config::{Settings, describe};
+use millrace_config::{Settings, broker, describe};
 use millrace_metadata::decide::{CreatedTopic, NewTopic, TopicDefaults, create_topics};
-use millrace_metadata::{Refusal, internal_topics};
+use millrace_metadata::{Broker, Image, Refusal, internal_topics};
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -43,9 +45,10 @@ pub async fn handle(
         refused.push(refusal(&topic.name, denied.clone()));
     }
     let config = context.node.config();
+    let brokers_factor = factor_of_brokers(&context.node.image());
     let defaults = TopicDefaults {
         partitions: config.num_partitions,
-        replication_factor: config.default_replication_factor,
+        replication_factor: config.default_replication_factor.max(brokers_factor),
     };
     let settings = config.settings.clone();
     let random = context.node.host.random.clone();
@@ -78,6 +81,21 @@ pub async fn handle(
     });
     let topics = decided.chain(refused).collect();
     Ok(CreateTopicsResponse { throttle_time_ms, topics, ..Default::default() })
+}
+
+/// The highest `default.replication.factor` that two brokers ask for, as far as the cluster has brokers for it.
+///
+/// The file of a separate controller often lacks the setting. With one replica, the brokers' `min.insync.replicas`
+/// would have no effect.
+fn factor_of_brokers(image: &Image) -> i16 {
+    let factor = |broker: &Arc<Broker>| {
+        broker.file_defaults.get(broker::DEFAULT_REPLICATION_FACTOR.name)?.parse().ok()
+    };
+    let mut factors: Vec<i16> = image.brokers().filter_map(factor).collect();
+    factors.sort_unstable();
+    let usable = image.brokers().filter(|broker| !image.is_cordoned(broker.id)).count();
+    let second_highest = factors.into_iter().nth_back(1).unwrap_or(1);
+    second_highest.min(i16::try_from(usable).unwrap_or(i16::MAX))
 }
 
 /// The response to a request that failed as a whole.
