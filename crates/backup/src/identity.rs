@@ -9,19 +9,9 @@ use millrace_client::ClusterClient;
 use millrace_command_support::failure::Failure;
 use millrace_model::topic_names::GROUP_OFFSETS;
 use millrace_model::{ErrorCode, TopicId, Uuid, set_of};
-use serde::{Deserialize, Serialize};
 
-use crate::manifest::Manifest;
+use crate::manifest::{LastingIds, Manifest};
 use crate::retry::{cannot, retry};
-
-/// Random ids of a cluster that remain when all its ordinary topics are deleted.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct LastingIds {
-    /// The directory ids of the voters.
-    directories: BTreeSet<String>,
-    /// The topic id of `__consumer_offsets`.
-    offsets_topic: Option<String>,
-}
 
 /// What is known about which cluster a snapshot or a connection belongs to.
 #[derive(Default)]
@@ -47,13 +37,6 @@ pub struct Overview {
     pub topics: Vec<String>,
     /// How many more topics there are, which the client may not describe. `None` if it may not learn that either.
     pub hidden_topics: Option<u64>,
-}
-
-impl LastingIds {
-    /// Whether the cluster told no such id.
-    pub fn is_empty(&self) -> bool {
-        *self == LastingIds::default()
-    }
 }
 
 impl Overview {
@@ -113,7 +96,8 @@ impl Identity {
         if self.cluster_id != cluster.cluster_id {
             return Kinship::Different;
         }
-        let (saved, present) = (&self.lasting_ids, &cluster.lasting_ids);
+        let saved = &self.lasting_ids;
+        let present = &cluster.lasting_ids;
         let has_only_cluster_id = self.topic_ids.is_empty() && saved.is_empty();
         // Directory ids count last, because an operator can choose them with `--initial-controllers`.
         let is_same = if has_only_cluster_id || !self.topic_ids.is_disjoint(&cluster.topic_ids) {

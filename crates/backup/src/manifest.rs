@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::erasures::Erasures;
-use crate::identity::LastingIds;
 use crate::limits::{MAX_NOTED_GAPS, MAX_OFFSET};
 use crate::selection::StateKind;
 
@@ -55,6 +54,15 @@ pub struct Manifest {
     /// write this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_erasures: Erasures,
+}
+
+/// Random ids of a cluster that remain when all its ordinary topics are deleted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LastingIds {
+    /// The directory ids of the voters.
+    pub directories: BTreeSet<String>,
+    /// The topic id of `__consumer_offsets`.
+    pub offsets_topic: Option<String>,
 }
 
 /// What one snapshot was the last to have.
@@ -180,6 +188,13 @@ pub struct Acl {
     pub host: String,
     pub operation: i8,
     pub permission: i8,
+}
+
+impl LastingIds {
+    /// Whether the cluster reported no such id.
+    pub fn is_empty(&self) -> bool {
+        *self == LastingIds::default()
+    }
 }
 
 impl Acl {

@@ -254,7 +254,9 @@ async fn previous(
 
 /// Refuses to add a snapshot of the `present` cluster to those of another one.
 fn check_cluster(args: &BackupArgs, saved: &Identity, present: &Identity) -> Result<(), Failure> {
-    let (url, saved_id, id) = (&args.place.url, &saved.cluster_id, &present.cluster_id);
+    let url = &args.place.url;
+    let saved_id = &saved.cluster_id;
+    let id = &present.cluster_id;
     Err(Failure::new(match saved.kinship(present) {
         Kinship::Same => return Ok(()),
         Kinship::Unknown if args.same_cluster => return Ok(()),

@@ -110,7 +110,8 @@ fn is_same_schema(one: (&Registry, &Version), other: (&Registry, &Version)) -> b
         let texts = registry.resolve(&version.subject, &version.schema.references).ok()?;
         Some(Vec::from_iter(texts.into_iter().map(|(_, text)| text.to_owned())))
     };
-    let (schema, other_schema) = (&one.1.schema, &other.1.schema);
+    let schema = &one.1.schema;
+    let other_schema = &other.1.schema;
     if schema.kind != other_schema.kind || referenced(one) != referenced(other) {
         return false;
     }
