@@ -6,8 +6,7 @@
 //! ISO-8859-1 only if it is not valid UTF-8, as in Java's `PropertyResourceBundle`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::str::Chars;
@@ -71,20 +70,9 @@ pub fn read_file(path: &Path) -> Result<Properties, PropertiesFileError> {
 
 /// Reads a file as [`read_file`] does, but keeps the order, the lines and repeated names.
 pub fn read_entries(path: &Path) -> Result<Vec<Entry>, PropertiesFileError> {
-    let bytes = read_bytes(path, MAX_PROPERTIES_FILE_BYTES)
+    let bytes = text::read_bytes(path, MAX_PROPERTIES_FILE_BYTES)
         .map_err(|error| PropertiesFileError::Unreadable { path: path.to_owned(), error })?;
     entries(&bytes).map_err(|error| PropertiesFileError::Malformed { path: path.to_owned(), error })
-}
-
-/// Reads all of a file or pipe, which may hold at most `limit` bytes. Waits for the disk.
-pub fn read_bytes(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > limit {
-        let what = format!("it has more than the {limit} bytes allowed");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-    }
-    Ok(bytes)
 }
 
 /// Reads a text of properties. Where a name stands twice, the later value holds.

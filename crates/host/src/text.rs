@@ -3,12 +3,11 @@
 //! A file is UTF-8, unless it begins with the byte-order mark of UTF-16. The mark is not part of the
 //! text. Nothing is guessed: any other file is refused, with the line and the cause.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use encoding_rs::UTF_8;
-
-use crate::properties::read_bytes;
 
 /// Why the bytes of a file are not text. It never shows the bytes, which may be a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +53,17 @@ impl TextProblem {
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
     decode(&read_bytes(path, limit)?)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Reads all of a file or pipe, which may hold at most `limit` bytes. Waits for the disk.
+pub fn read_bytes(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > limit {
+        let what = format!("it has more than the {limit} bytes allowed");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+    }
+    Ok(bytes)
 }
 
 /// The text of a file, without its byte-order mark. Line ends stay as they are.

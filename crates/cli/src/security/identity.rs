@@ -11,7 +11,7 @@ use millrace_command_support::failure::Failure;
 use millrace_command_support::properties::GivenProperties;
 use millrace_config::{Config, Endpoint, Key, SecurityProtocol, broker, key};
 use millrace_host::tls::Certificate;
-use millrace_host::{gssapi, properties, text};
+use millrace_host::{gssapi, text};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_model::{Principal, Secret};
 use millrace_security::{
@@ -310,7 +310,7 @@ impl Listener<'_> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    properties::read_bytes(path, MAX_PROPERTIES_FILE_BYTES).map_err(|why| unreadable(path, why))
+    text::read_bytes(path, MAX_PROPERTIES_FILE_BYTES).map_err(|why| unreadable(path, why))
 }
 
 fn unreadable(path: &Path, why: impl Display) -> Failure {

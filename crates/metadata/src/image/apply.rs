@@ -136,10 +136,7 @@ impl Image {
                 self.note_release(&node.features);
                 self.controllers.insert(node.id, Arc::new(node.clone()));
             }
-            Record::UnregisterController { id } => {
-                let known = self.controllers.remove(id);
-                known.ok_or_else(|| format!("controller {id} is not registered"))?;
-            }
+            Record::UnregisterController { id } => self.unregister_controller(*id)?,
             Record::Topic { id, name, unknown } => {
                 let name = name.clone();
                 self.add_topic(Topic { id: *id, name, partitions: 0, unknown: unknown.clone() })?;
@@ -259,6 +256,11 @@ impl Image {
         self.last_broker_epoch = self.last_broker_epoch.max(broker.epoch);
         self.brokers.insert(broker.id, Arc::new(broker));
         Ok(())
+    }
+
+    fn unregister_controller(&mut self, id: BrokerId) -> Result<(), String> {
+        let known = self.controllers.remove(&id);
+        known.map(drop).ok_or_else(|| format!("controller {id} is not registered"))
     }
 
     fn broker_mut(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Result<&mut Broker, String> {
