@@ -2,6 +2,6 @@ apiVersion: v2
 name: millrace
 description: A Kafka-compatible event-streaming cluster
 type: application
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.25.0-0"
