@@ -267,13 +267,18 @@ impl Definition {
         }
     }
 
-    /// Adds the defaults and aliases of this schema's fields. Protobuf stores neither defaults nor names.
-    pub(crate) fn add_key_fields(&self, fields: &mut KeyFields) {
-        match &self.types {
-            Types::Avro(schema) => avro::add_key_fields(schema, fields),
-            Types::Json(schema) => fields.add_properties(schema.json()),
-            Types::Protobuf(_) => {}
+    /// The defaults and aliases of the fields of a key's `versions`, which must begin with the newest.
+    pub fn key_fields(versions: &[&Definition]) -> KeyFields {
+        let mut fields = KeyFields::default();
+        for version in versions {
+            match &version.types {
+                Types::Avro(schema) => avro::add_key_fields(schema, &mut fields),
+                Types::Json(schema) => fields.add_properties(schema.json()),
+                // Protobuf stores neither defaults nor names.
+                Types::Protobuf(_) => {}
+            }
         }
+        fields
     }
 
     /// The first part of the schema that [`Definition::validate`] cannot check, with its path.

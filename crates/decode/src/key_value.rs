@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::definition::Definition;
 use crate::document::{Document, Json, Shape, Style, quoted, write_key, write_list};
 use crate::error::Misfit;
 use crate::limits::MAX_KEY_DEPTH;
@@ -38,14 +37,7 @@ pub struct KeyValue {
 }
 
 impl KeyFields {
-    /// Collects the fields of all versions, which must begin with the newest.
-    pub fn of(versions: &[&Definition]) -> KeyFields {
-        let mut fields = KeyFields::default();
-        versions.iter().for_each(|version| version.add_key_fields(&mut fields));
-        fields
-    }
-
-    /// The value of a key that [`Definition::to_json`] has printed.
+    /// The value of a key that a schema has printed as JSON.
     ///
     /// # Errors
     /// If the text is not JSON.
@@ -200,7 +192,7 @@ fn write_shortened(json: Json, given: Option<Json>, fields: Option<&KeyFields>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SchemaType;
+    use crate::{Definition, SchemaType};
 
     /// The fields of Avro records, the newest first.
     fn avro(versions: &[&str]) -> KeyFields {
@@ -209,7 +201,7 @@ mod tests {
             Definition::parse(SchemaType::Avro, &text, &[]).unwrap()
         };
         let versions = Vec::from_iter(versions.iter().map(parse));
-        KeyFields::of(&Vec::from_iter(&versions))
+        Definition::key_fields(&Vec::from_iter(&versions))
     }
 
     #[track_caller]

@@ -410,7 +410,8 @@ async fn a_folder_that_is_set_aside_loses_only_the_erased_key_wherever_the_power
             let kept = machine.store.remove_copies(topics, |_, _, _| true).await.unwrap();
             let [(_, folder)] = &kept[..] else { panic!("{kept:?}") };
             // The log has been cut, so the order ends before the records of the folder.
-            let (rule, removed) = (machine.rule(KEY, 0), AtomicU64::new(0));
+            let rule = machine.rule(KEY, 0);
+            let removed = AtomicU64::new(0);
             let crashes = machine.sim.crashes();
             machine.sim.crash_after(changes);
             let erased = machine.store.erase_stray(folder, rule.clone(), &removed).await;
@@ -447,7 +448,8 @@ async fn a_damaged_folder_is_waited_for_only_if_it_may_be_the_only_copy() {
         let file = disk.open(&segment, OpenMode::ReadWrite).unwrap();
         file.write_at(&[Bytes::from_static(&[0x7f])], second + 9).unwrap();
 
-        let (rule, removed) = (machine.rule(KEY, 0), AtomicU64::new(0));
+        let rule = machine.rule(KEY, 0);
+        let removed = AtomicU64::new(0);
         let erased = machine.store.erase_stray(&folder, rule.clone(), &removed).await;
         if reason == StrayReason::Cut {
             assert!(erased.unwrap_err().to_string().contains("remove the directory"));

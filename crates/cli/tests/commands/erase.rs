@@ -154,7 +154,7 @@ fn a_place_that_cannot_be_searched_fails_the_erasure() {
         produce(&node, topic, "2:1\\n");
     }
     node.expect(&format!(
-        r#"echo '"long"' >key.avsc; millrace schemas {AT} register numbers-key key.avsc"#
+        r#"echo '"long"' >key.avsc; millrace schemas register {AT} numbers-key key.avsc"#
     ));
     ["plain", "numbers", "dlq.unused"].into_iter().for_each(may_only_delete);
     let erase = format!("millrace erase {AT} --yes --topic");
@@ -167,6 +167,7 @@ fn a_place_that_cannot_be_searched_fails_the_erasure() {
 
     node.expect(&format!("millrace queue create {AT} jobs --partitions 1"));
     produce(&node, "jobs", "k:1\\n");
+    produce(&node, "dlq.jobs", "other:1\\n");
     may_only_delete("dlq.jobs");
     let words = ["complete: 1 copies", "cannot search dlq.jobs for dead letters"];
     node.check(&format!("{erase} jobs --key k"), 1, &words);

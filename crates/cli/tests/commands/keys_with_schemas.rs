@@ -31,7 +31,8 @@ async fn send(node: &Node, topic: &str, keys: &[(&[u8], Option<u8>)]) {
     let producer = Producer::new(&cluster, ProducerOptions::default());
     for (key, id) in keys {
         let header = |id| ("__key_schema_id".to_owned(), Some(Bytes::from(vec![0, 0, 0, 0, id])));
-        let (key, headers) = (Some(Bytes::copy_from_slice(key)), Vec::from_iter(id.map(header)));
+        let key = Some(Bytes::copy_from_slice(key));
+        let headers = Vec::from_iter(id.map(header));
         let record = ProducerRecord { key, value: Some("v".into()), headers, ..Default::default() };
         producer.send_and_wait(topic, record).await.unwrap();
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_decode::{JsonStyle, KeyFields, KeyValue, Misfit, Notation, SchemaType};
+use millrace_decode::{Definition, JsonStyle, KeyFields, KeyValue, Misfit, Notation, SchemaType};
 use millrace_host::Mutex;
 use millrace_model::set_of;
 use serde_json::Value;
@@ -63,7 +63,8 @@ pub(super) struct VersionedKey<'a> {
 
 impl KeySchemas {
     pub(super) fn new(versions: Vec<Arc<RegisteredSchema>>) -> KeySchemas {
-        let fields = KeyFields::of(&Vec::from_iter(versions.iter().map(|one| &one.definition)));
+        let definitions = Vec::from_iter(versions.iter().map(|one| &one.definition));
+        let fields = Definition::key_fields(&definitions);
         KeySchemas { versions, fields, compatible: Mutex::default() }
     }
 

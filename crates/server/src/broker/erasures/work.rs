@@ -203,7 +203,8 @@ impl Work {
     ) -> Option<Vec<(TopicId, PathBuf)>> {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
-        let (image, me) = (self.node.image(), self.node.id);
+        let image = self.node.image();
+        let me = self.node.id;
         let removing = broker.store.remove_copies(topics, move |topic, stray, directory| {
             is_up_to_date(&image, me, topic, stray, directory)
         });

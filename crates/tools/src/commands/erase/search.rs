@@ -170,7 +170,8 @@ impl Search {
         cluster: &ClusterClient,
         judges: &mut Judges<'_>,
     ) -> Result<(), ClientError> {
-        let (topic, ends) = (self.topic.clone(), self.read_to.clone());
+        let topic = self.topic.clone();
+        let ends = self.read_to.clone();
         let mut note = |record: &ConsumerRecord| {
             if let Some((key, _)) =
                 record.key.as_ref().and_then(|key| self.found.get_key_value(key))

@@ -202,7 +202,8 @@ impl<'a> Sources<'a> {
                 let header =
                     found.header.clone().map(|id| ("__key_schema_id".to_owned(), Some(id)));
                 for (partition, _) in &found.partitions {
-                    let (key, headers) = (Some(key.clone()), Vec::from_iter(header.clone()));
+                    let key = Some(key.clone());
+                    let headers = Vec::from_iter(header.clone());
                     let record = ProducerRecord {
                         partition: Some(*partition),
                         key,
