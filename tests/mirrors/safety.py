@@ -148,7 +148,7 @@ def a_share_group_of_kafka_needs_a_start(old: Site, new: Site) -> None:
     output_of(BINARY, "produce", "idle", "--bootstrap-server", address, stdin="skipped\n")
     millrace(address, "configs --alter --group idlers --add-config share.delivery.count.limit=7")
     worker = begin([BINARY, "console-share-consumer", "--group", "idlers", "--topic", "idle", "--bootstrap-server", address], stderr=subprocess.DEVNULL)
-    until("the group has the topic", lambda: " idle " in printed(BINARY, "share-groups", "--describe", "--group", "idlers", "--bootstrap-server", address)[1])
+    until("the group has the topic", lambda: "idle:" in printed(BINARY, "share-groups", "--describe", "--members", "--group", "idlers", "--bootstrap-server", address)[1])
     worker.terminate()
     worker.wait(left())
     mirror = Mirror(Path(new.folder, "idle.properties"), address, new.address, "interval.ms=500")
@@ -168,7 +168,7 @@ def a_share_group_of_kafka_needs_a_start(old: Site, new: Site) -> None:
 def schema_ids_keep_their_meaning(old: Site, new: Site) -> None:
     def register(site: Site, topic: str, field: str) -> None:
         file = Path(site.folder, "value.avsc")
-        file.write_text(json.dumps({"type": "record", "name": topic, "fields": [{"name": field, "type": "int"}]}))
+        file.write_text(json.dumps({"type": "record", "name": "Row", "fields": [{"name": field, "type": "int"}]}))
         site.do(f"schemas register {topic}-value {file}")
 
     for site in (old, new):

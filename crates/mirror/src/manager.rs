@@ -4,7 +4,7 @@
 pub mod access;
 mod agreement;
 mod positions;
-pub mod replicas;
+mod replicas;
 pub mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,12 +128,11 @@ impl Manager {
     async fn add_replicas(&self, survey: &Survey, offer: &Offer) -> Result<()> {
         let mirror = &*self.mirror;
         let known = *self.default_factor.lock();
-        let default = match known {
-            Some(factor) => factor,
-            None => {
-                let defaults = Defaults::read(mirror, &mirror.journal.unused_name()).await?;
-                *self.default_factor.lock().insert(defaults.replication_factor.unwrap_or(1))
-            }
+        let default = if let Some(factor) = known {
+            factor
+        } else {
+            let defaults = Defaults::read(mirror, &mirror.journal.unused_name()).await?;
+            *self.default_factor.lock().insert(defaults.replication_factor.unwrap_or(1))
         };
         replicas::grow(mirror, survey, offer, default).await
     }

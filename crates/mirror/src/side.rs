@@ -175,6 +175,19 @@ impl Side {
         Ok(())
     }
 
+    /// The brokers that run and take new replicas.
+    pub async fn usable_brokers(&self) -> Vec<BrokerNode> {
+        let nodes = self.client.nodes();
+        let described = for_each(&nodes, |node| self.client.describe_logs(node.id, &[])).await;
+        let usable = nodes.iter().zip(described).filter(|(_, directories)| {
+            // A broker that does not tell counts as usable. The controller refuses it if it is not.
+            let directories = directories.as_deref().unwrap_or_default();
+            directories.is_empty()
+                || directories.iter().any(|one| !one.is_cordoned && one.error.is_none())
+        });
+        usable.map(|(node, _)| node.clone()).collect()
+    }
+
     /// A partition as last looked up.
     pub fn place(&self, topic: &str, index: i32) -> Result<LedPartition> {
         let lacks = |what: &str| {

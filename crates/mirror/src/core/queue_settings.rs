@@ -34,7 +34,7 @@ pub fn changes(
     let entry = |key: &str| ours.iter().find(|entry| entry.name == key);
     let is_own = |key: &str| entry(key).is_some_and(|entry| entry.config_source == OF_GROUP);
     let set = wanted.iter().filter(|(key, value)| {
-        let is_kept = is_moved && noted.get(*key).map_or(is_own(key), |old| old == *value);
+        let is_kept = is_moved && noted.get(*key).map_or_else(|| is_own(key), |old| old == *value);
         !is_kept && entry(key).and_then(|entry| entry.value.as_ref()) != Some(*value)
     });
     let deleted = noted.keys().filter(|key| !wanted.contains_key(*key) && is_own(key));

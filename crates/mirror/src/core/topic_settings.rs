@@ -87,7 +87,7 @@ pub fn dropped(
     wanted: &BTreeMap<String, String>,
     ours: &[ConfigEntry],
 ) -> Vec<&'static str> {
-    let is_known = |key| text(source, DURABILITY).or(text(source, key)).is_some();
+    let is_known = |key| text(source, DURABILITY).is_some() || text(source, key).is_some();
     let keys = VALIDATION.into_iter().map(|(key, _)| key);
     keys.filter(|key| is_own(ours, key) && is_known(key) && !wanted.contains_key(*key)).collect()
 }

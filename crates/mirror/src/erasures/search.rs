@@ -191,7 +191,8 @@ impl<'a> Reader<'a> {
             }
         }
         if *unread == wanted {
-            let (label, offset) = (side.label, wanted.start);
+            let label = side.label;
+            let offset = wanted.start;
             let why = format!("{place} {label} returned no complete batch at offset {offset}");
             return Err(Error::not_yet(why));
         }

@@ -3,27 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{BrokerNode, TopicPartition};
+use millrace_client::TopicPartition;
 use millrace_model::{BrokerId, set_of};
 
 use crate::core::replicas::{factor, grown, proven_factor};
 use crate::error::Result;
 use crate::limits::GROWING_PARTITIONS;
 use crate::mirror::{Mirror, Offer, Survey};
-use crate::side::{Side, for_each};
-
-/// The brokers that run and take new replicas.
-pub async fn usable_brokers(here: &Side) -> Vec<BrokerNode> {
-    let nodes = here.client.nodes();
-    let described = for_each(&nodes, |node| here.client.describe_logs(node.id, &[])).await;
-    let usable = nodes.iter().zip(described).filter(|(_, directories)| {
-        // A broker that does not tell counts as usable. The controller refuses it if it is not.
-        let directories = directories.as_deref().unwrap_or_default();
-        directories.is_empty()
-            || directories.iter().any(|one| !one.is_cordoned && one.error.is_none())
-    });
-    usable.map(|(node, _)| node.clone()).collect()
-}
 
 /// Begins to add replicas. `default` is this cluster's default replication factor.
 pub async fn grow(mirror: &Mirror, survey: &Survey, offer: &Offer, default: usize) -> Result<()> {
@@ -31,8 +17,8 @@ pub async fn grow(mirror: &Mirror, survey: &Survey, offer: &Offer, default: usiz
     let mut goals = BTreeMap::new();
     for topic in survey.topics.iter().filter(|topic| topic.is_following()) {
         if let Some(origin) = offer.origin_of(topic) {
-            let goal = settings.stated_factor().unwrap_or(proven_factor(origin).max(default));
-            goals.insert(topic.name.as_str(), goal);
+            let usual = proven_factor(origin).max(default);
+            goals.insert(topic.name.as_str(), settings.stated_factor().unwrap_or(usual));
         }
     }
     let Some(highest) = goals.values().max().copied() else { return Ok(()) };
@@ -66,7 +52,7 @@ async fn plan(
     goals: &BTreeMap<&str, usize>,
 ) -> Result<Vec<(TopicPartition, Vec<BrokerId>)>> {
     let here = &mirror.here;
-    let brokers = usable_brokers(here).await;
+    let brokers = here.usable_brokers().await;
     let moving = here.ask("list the reassignments", here.client.list_reassignments()).await?;
     // A move that has just ended has changed the replicas.
     let names = Vec::from_iter(goals.keys().copied().take(GROWING_PARTITIONS));

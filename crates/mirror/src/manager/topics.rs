@@ -9,7 +9,6 @@ use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateT
 use tokio::sync::Notify;
 
 use super::agreement::Agreement;
-use super::replicas::usable_brokers;
 use crate::core::replicas::factor;
 use crate::core::topic_settings::{self, is_own};
 use crate::erasures::Marks;
@@ -78,7 +77,7 @@ pub async fn plan(
     let overrides = &mirror.settings.overrides;
     let defaults = Defaults::read(mirror, &mirror.settings.name_here(first)).await?;
     let described = mirror.source.settings(names, &[], None).await?;
-    let brokers = usable_brokers(&mirror.here).await.len();
+    let brokers = mirror.here.usable_brokers().await.len();
     // With the wrong policy or retention, a copy would lose records.
     let is_stated = overrides
         .get(POLICY)

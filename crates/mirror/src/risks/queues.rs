@@ -99,7 +99,7 @@ async fn lost_dead_letters(
     Ok(Some((Level::Obstacle, problem, remedy)))
 }
 
-/// Without any start offset, nobody knows which records the group has skipped at the source. A group that has a start
+/// Without any start offset, the mirror cannot tell which records the group has skipped. A group that has a start
 /// offset in some partitions usually lacks it only in those that were added later, where it skips nothing.
 async fn unknown_start(mirror: &Mirror, queue: &Queue, topic: &str) -> Result<Option<Trouble>> {
     let source = &mirror.source;

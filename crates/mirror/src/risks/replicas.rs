@@ -4,7 +4,6 @@ use millrace_command_support::mirror_notes::{Level, Risk};
 
 use super::risk;
 use crate::core::replicas::factor;
-use crate::manager::replicas::usable_brokers;
 use crate::mirror::{Mirror, Offer, Topic};
 
 /// The risks of these mirrors, and of the source's topics that are `missing` here.
@@ -29,7 +28,7 @@ pub async fn assess(
     if lacking.is_empty() {
         return Vec::new();
     }
-    let brokers = usable_brokers(here).await.len();
+    let brokers = here.usable_brokers().await.len();
     let whose = if settings.stated_factor().is_some() { "mirror's file" } else { "source" };
     let risks = lacking.into_iter().filter_map(|(name, present, needed)| {
         let (level, cause, remedy) = if brokers < needed {
