@@ -57,8 +57,7 @@ pub fn check(sources: &Sources, config: &Config) -> Result<(), String> {
             if has_own_metadata_dir { "KAFKA_METADATA_LOG_DIR" } else { "KAFKA_LOG_DIRS" };
         return refusal(variable, std::slice::from_ref(&config.metadata_log_dir));
     }
-    if image.join(LOCK).exists() && config.is_broker && !config.log_dirs.iter().any(keeps_data)
-    {
+    if image.join(LOCK).exists() && config.is_broker && !config.log_dirs.iter().any(keeps_data) {
         return refusal("KAFKA_LOG_DIRS", &config.log_dirs);
     }
     Ok(())

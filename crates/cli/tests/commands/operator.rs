@@ -80,7 +80,8 @@ fn the_files_of_two_brokers_win_over_the_weaker_file_of_the_controller() {
     ] {
         let mut node = Node::launch(id, &voter, file);
         node.wait_logged("Kafka Server started");
-        let line = format!("millrace topics create t{id} {AT} && millrace topics describe t{id} {AT}");
+        let line =
+            format!("millrace topics create t{id} {AT} && millrace topics describe t{id} {AT}");
         node.check(&line, 0, &expected);
         nodes.push(node);
     }

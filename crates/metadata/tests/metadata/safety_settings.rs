@@ -32,7 +32,7 @@ fn register(image: &mut Image, id: i32, setting: SafetySetting, value: &str) {
 
 fn value_of(image: &Image, setting: SafetySetting) -> String {
     let stored = image.configs_of(&Resource::cluster()).and_then(|all| all.get(setting.name()));
-    stored.map_or(setting.default_value(), String::as_str).to_owned()
+    stored.map_or_else(|| setting.default_value(), String::as_str).to_owned()
 }
 
 /// All brokers begin with the controller's value, and then restart one at a time with their `files`.
