@@ -174,7 +174,20 @@ def with_kubernetes() -> None:
         rendered(helm("install", {"auth": {"enabled": True}}, *options))
 
 
+def with_generated_secrets_named() -> None:
+    """An upgrade deletes what it does not render. A Secret of the operator's with the same name stays the operator's."""
+    keys = {"kafka-nodes": "secret", "kafka-users": "admin", "kafka-metrics": "token"}
+    values = {"auth": {"enabled": True, "secretName": "kafka-users"}, "nodeSecretName": "kafka-nodes", "monitoring": {"tokenSecretName": "kafka-metrics"}}
+    generated = {"annotations": {"meta.helm.sh/release-name": "kafka"}, "labels": {"app.kubernetes.io/name": "millrace"}}
+    for marks, expected in [(generated, sorted(keys.values())), ({}, [])]:
+        secrets = {f"secrets/{name}": {"metadata": {"name": name} | marks, "data": {key: "a2VwdA=="}} for name, key in keys.items()}
+        with api_server(secrets) as options:
+            manifest = rendered(helm("install", values, *options))
+        assert sorted(re.findall(r'^  "(\w+)": a2VwdA==$', manifest, re.M)) == expected, marks
+
+
 def check() -> None:
     with_helm_template()
     with_kubernetes()
+    with_generated_secrets_named()
     print("ok: the chart opens a cluster only if the values ask for it")

@@ -69,14 +69,30 @@ mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 {{- uniq $users | toJson }}
 {{- end }}
 
-{{/* The Secrets that the chart creates because the values name none, as JSON: by name, the `keys` and the `value` that is empty. */}}
+{{/*
+Empty unless the chart has the Secret of a value. Takes the root, the value, and the suffix of the generated name.
+Values that are also meant for `helm template` name the generated Secrets. An upgrade would delete those unless it renders them.
+*/}}
+{{- define "millrace.generates" -}}
+{{- $root := first . }}
+{{- $named := index . 1 }}
+{{- if not $named }}true
+{{- else if eq $named (printf "%s-%s" (include "millrace.name" $root) (last .)) }}
+  {{- $installed := lookup "v1" "Secret" $root.Release.Namespace $named }}
+  {{- $release := dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed }}
+  {{- $chart := dig "metadata" "labels" "app.kubernetes.io/name" "" $installed }}
+  {{- if and (eq $release $root.Release.Name) (eq $chart "millrace") }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The Secrets that the chart creates, as JSON: by name, the `keys` and the `value` that can name another Secret. */}}
 {{- define "millrace.generatedSecrets" -}}
 {{- $secrets := dict }}
 {{- $users := include "millrace.users" . | fromJsonArray }}
 {{- $token := include "millrace.tokenSecret" . }}
-{{- if not .Values.nodeSecretName }}{{ $_ := set $secrets (include "millrace.nodeSecret" .) (dict "value" "nodeSecretName" "keys" (list "secret")) }}{{ end }}
-{{- if and $users (not (.Values.auth).secretName) }}{{ $_ := set $secrets (include "millrace.usersSecret" .) (dict "value" "auth.secretName" "keys" $users) }}{{ end }}
-{{- if and $token (not (.Values.monitoring).tokenSecretName) }}{{ $_ := set $secrets $token (dict "value" "monitoring.tokenSecretName" "keys" (list "token")) }}{{ end }}
+{{- if include "millrace.generates" (list . .Values.nodeSecretName "nodes") }}{{ $_ := set $secrets (include "millrace.nodeSecret" .) (dict "value" "nodeSecretName" "keys" (list "secret")) }}{{ end }}
+{{- if and $users (include "millrace.generates" (list . (.Values.auth).secretName "users")) }}{{ $_ := set $secrets (include "millrace.usersSecret" .) (dict "value" "auth.secretName" "keys" $users) }}{{ end }}
+{{- if and $token (include "millrace.generates" (list . (.Values.monitoring).tokenSecretName "metrics")) }}{{ $_ := set $secrets $token (dict "value" "monitoring.tokenSecretName" "keys" (list "token")) }}{{ end }}
 {{- toJson $secrets }}
 {{- end }}
 
