@@ -120,6 +120,14 @@ impl Call {
 
     /// Runs the command in place of this process, or with `-daemon` in the background.
     pub fn launch(self) -> Result<(), Failure> {
+        // An unset shell variable in place of the file would otherwise start an empty default node.
+        if self.verb == "start" && self.arguments.is_empty() {
+            return Err(Failure::new(format!(
+                "USAGE: {} [-daemon] server.properties [--override property=value]*\n\
+                 To start a node from environment variables alone, run `millrace start`.",
+                self.name
+            )));
+        }
         let binary = std::env::current_exe()?;
         let mut command = Command::new(&binary);
         // Under its stock name a tool keeps Kafka's habits.

@@ -106,6 +106,15 @@ fn a_daemon_keeps_the_earlier_log_and_a_failed_start_has_an_exit_code() {
 }
 
 #[test]
+fn the_start_script_needs_a_file() {
+    for option in ["", "-daemon"] {
+        // With this variable, not even a script that lacks the check could start a node.
+        let (status, printed) = run(&format!("KAFKA_NODE_ID=x bin/kafka-server-start.sh {option}"));
+        assert!(status == 1 && printed.contains("USAGE: kafka-server-start"), "{printed}");
+    }
+}
+
+#[test]
 fn a_second_daemon_of_a_running_node_fails() {
     let node = Node::start("");
     let line = "millrace kafka-server-start.sh -daemon server.properties";
