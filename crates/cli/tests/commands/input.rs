@@ -28,6 +28,12 @@ fn produce_stores_what_its_input_means_or_fails() {
                 --property null.literal=- --property key.separator== | cat -v";
     check(read, 0, &["a=1 b=M-^?M-~^@ c=nullable d=- e=null"]);
 
+    // As in Kafka, the marker can stand for all headers.
+    let marked = "--property parse.headers=true --property null.marker=-";
+    check(&format!(r"printf -- '-\tf\t1\n' | {produce} {marked}"), 0, &[]);
+    let read = "millrace consume t --partition 0 --offset 5 --max-messages 1";
+    check(&format!("{read} --property print.headers=true"), 0, &["NO_HEADERS 1"]);
+
     // An empty file is harmless where the address is given.
     check("touch empty && millrace topics list --command-config empty", 0, &["t"]);
 }

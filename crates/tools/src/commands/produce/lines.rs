@@ -70,6 +70,7 @@ impl LineReader {
         if self.parse_headers
             && let Some(headers) =
                 self.split(&mut rest, &self.headers_delimiter, "headers delimiter", number)?
+            && self.or_null(headers).is_some()
         {
             record.headers = self.headers(headers, number)?;
         }
