@@ -24,6 +24,7 @@ mod commands {
     mod restores;
     mod secured;
     mod stock_names;
+    mod tier_adoption;
     mod transactions;
     mod version;
 }

@@ -23,7 +23,7 @@ fn in_pod(node: &Node, secret: &str, line: &str) -> String {
     format!("export MILLRACE_COMMAND_CONFIG=pod; {line}")
 }
 
-fn restart(node: &mut Node, line: &str) {
+pub fn restart(node: &mut Node, line: &str) {
     node.process.terminate(MINUTE);
     let folder = node.folder.path();
     node.process = Process::start(shell(folder, "", line), &folder.join("log"));

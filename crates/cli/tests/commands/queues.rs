@@ -31,7 +31,7 @@ fn wait_for(node: &Node, lag: i64, letters: i64) {
 }
 
 /// Repeats a command until it ends with `status` and prints `wanted`.
-fn repeat_until(node: &Node, line: &str, status: i32, wanted: &str) {
+pub fn repeat_until(node: &Node, line: &str, status: i32, wanted: &str) {
     wait::until(wanted, MINUTE, || {
         let printed = node.run(&format!("{AT} {line}"));
         let text = printed.output + &printed.errors;
@@ -323,4 +323,22 @@ fn a_queue_is_checked_first_keeps_its_letters_as_long_and_is_deleted_whole() {
     let left = "(millrace topics list; millrace share-groups list; millrace configs --describe --group jobs)";
     repeat_until(&node, &format!("{left} | grep -c 'jobs$\\|redrive\\|='"), 1, "0");
     check(&node, "millrace queue delete jobs", 1, &["there is no queue jobs"]);
+}
+
+#[test]
+fn a_queue_is_not_ready_while_its_dead_letter_topic_keeps_less() {
+    let node = Node::start(&format!(
+        "{ALONE}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         allow.everyone.if.no.acl.found=true"
+    ));
+    let grant = "millrace acls --add --allow-principal User:ANONYMOUS --topic dlq.jobs --operation";
+    expect(&node, &format!("{grant} Create --operation Describe --operation DescribeConfigs"));
+    repeat_until(&node, "millrace acls --list", 0, "DESCRIBE_CONFIGS");
+    let create = format!("{AT} millrace queue create jobs");
+    let said = node.check(&create, 1, &["may lose dead letters", "AlterConfigs on dlq.jobs"]);
+    assert!(!said.contains("is ready"));
+
+    expect(&node, &format!("{grant} AlterConfigs"));
+    repeat_until(&node, "millrace queue create jobs", 0, "is ready");
+    repeat_until(&node, "millrace configs --describe --topic dlq.jobs", 0, "max.message.bytes=");
 }

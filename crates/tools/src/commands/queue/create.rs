@@ -76,19 +76,12 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
         let enable = [(keys::TAKES_DEAD_LETTERS, Some("true"))];
         cluster.alter_configs(ConfigKind::Topic, &letters, &enable).await.map_err(&failed)?;
     }
-    if let Err(error) = Box::pin(keep_as_much(cluster, name, &letters)).await {
-        output.fail_later(
-            "",
-            format!(
-                "cannot raise max.message.bytes and the retention of {letters} to those of {name}, \
-                 so dead letters may be lost; fix the cause, and run this command again: {error}"
-            ),
-        );
-    }
+    let raised = Box::pin(keep_as_much(cluster, name, &letters)).await;
     cluster.alter_configs(ConfigKind::Group, name, &changes).await.map_err(&failed)?;
     if settings[keys::OFFSET_RESET].eq_ignore_ascii_case("earliest") {
         begin_group(cluster, name).await?;
     }
+    raised.map_err(|error| limits_not_raised(name, &letters, &error))?;
     let topic = if is_new { "the new topic" } else { "the existing topic" };
     output.print(
         format!(
@@ -158,6 +151,20 @@ async fn keep_as_much(
     } else {
         cluster.alter_configs(ConfigKind::Topic, letters, &changes).await
     }
+}
+
+/// The failure of [`keep_as_much`].
+fn limits_not_raised(queue: &str, letters: &str, error: &ClientError) -> Failure {
+    let remedy = if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
+        format!("Grant DescribeConfigs on both topics and AlterConfigs on {letters}")
+    } else {
+        "Fix the cause".to_owned()
+    };
+    Failure::new(format!(
+        "The queue {queue} exists, but may lose dead letters, because max.message.bytes and the \
+         retention of {letters} cannot be raised to those of {queue}: {error}\n{remedy}, and run \
+         this command again."
+    ))
 }
 
 /// Whether a topic is new, by the outcome of its creation. One that exists is no failure.
