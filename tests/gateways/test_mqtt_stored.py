@@ -97,7 +97,7 @@ def test_a_separate_gateway_retains_and_acknowledges_only_what_its_user_could_st
 
 
 def test_an_erasure_reaches_rejected_messages_and_retained_copies(mqtt: MqttCluster) -> None:
-    """It is the last case that reads these topics, because `read` counts on their offsets."""
+    """It is the last case that reads the records of these topics, because `read` counts on their offsets."""
     device = Device.subscribed(mqtt, "lamps/pupil/#", version=MQTTv311)
     for name in ("17", "18"):
         assert [device.publish(f"lamps/pupil/{name}", value, retain=True) for value in (name, "x" * 1_100_000)] == [0, 0]
@@ -108,6 +108,24 @@ def test_an_erasure_reaches_rejected_messages_and_retained_copies(mqtt: MqttClus
     assert late.hear("18") == ["18"]
     late.leave()
     device.leave()
+
+
+def test_the_built_in_topics_are_created_while_a_broker_is_stopped(mqtt: MqttCluster) -> None:
+    copies = "__mqtt_retained-small"
+    assert copies not in mqtt.command("topics --list")
+    mqtt.command(f"topics --delete --if-exists --topic {REJECTED}")
+    stopped = mqtt.brokers[2]
+    stopped.end()
+    try:
+        for name in ("small/during", "astray/during"):
+            mqtt.mosquitto(1, "-V", "mqttv311", "-r", "-t", name, "-m", "on").check_returncode()
+        for topic in (REJECTED, copies):
+            assert "ReplicationFactor: 3" in mqtt.command(f"topics --describe --topic {topic}")
+    finally:
+        starts = mqtt.log(2).count("the MQTT gateway is at")
+        stopped.start()
+        until("the gateway listens again", lambda: mqtt.log(2).count("the MQTT gateway is at") > starts)
+    until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())
 
 
 @pytest.fixture(scope="module")
@@ -174,6 +192,19 @@ def test_retained_messages_outlive_a_restart_and_their_records_but_not_their_top
         assert [device.message(), device.message()] == [("home/a", b"new"), ("home/c", b"on")]
     command(broker, "topics --delete --topic home")
     assert "home" not in command(broker, "topics --list")
+
+
+def test_patterns_skip_the_copies_and_a_backup_has_them(broker: Broker, port: int, tmp_path: Path) -> None:
+    broker.create("home", 1)
+    with closing(mqtt_wire.Device(port)) as device:
+        device.retain("home/once", b"on")
+    assert command(broker, "consume --include .*home --from-beginning --timeout-ms 2000") == "on\n"
+    assert "__mqtt_retained-home" not in command(broker, "topics --list --exclude-internal")
+    command(broker, f"backup {tmp_path}/backup")
+    command(broker, "topics --delete --topic home")
+    command(broker, f"restore {tmp_path}/backup --topic .*home")
+    with closing(mqtt_wire.Device(port).subscribe("home/#")) as device:
+        assert device.message() == ("home/once", b"on")
 
 
 def test_a_topic_that_is_created_again_gets_new_copies_at_the_first_attempt(broker: Broker, port: int) -> None:

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use millrace_client::ClusterClient;
+use millrace_client::admin::pages::has_user_records;
 use millrace_command_support::failure::Failure;
 use millrace_model::topic_names::GROUP_OFFSETS;
 use millrace_model::{ErrorCode, TopicId, Uuid, set_of};
@@ -51,7 +52,7 @@ impl Overview {
                 let id = (!topic.topic_id.is_zero()).then(|| TopicId(topic.topic_id).to_string());
                 match topic.name {
                     Some(name) if name == GROUP_OFFSETS => identity.lasting_ids.offsets_topic = id,
-                    Some(name) if !topic.is_internal => {
+                    Some(name) if has_user_records(&name, topic.is_internal) => {
                         topics.push(name);
                         identity.topic_ids.extend(id);
                     }

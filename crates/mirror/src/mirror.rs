@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use millrace_client::admin::pages::has_user_records;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_command_support::mirror_notes::{Finding, Level};
 use millrace_host::{Host, Mutex};
@@ -223,7 +224,7 @@ impl Mirror {
         let mistakes = Mutex::new(self.settings.doubtful_exclusions());
         let choice = |name: &str, is_internal: bool| {
             mistakes.lock().retain(|part| !part.filter.matches(name));
-            !is_internal && self.settings.has_topic(name)
+            has_user_records(name, is_internal) && self.settings.has_topic(name)
         };
         let listed = self
             .source

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_client::admin::pages::TopicChoice;
+use millrace_client::admin::pages::{TopicChoice, has_user_records};
 use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
 use millrace_client::{ClusterClient, TopicMetadata};
 use millrace_command_support::failure::Failure;
@@ -67,7 +67,9 @@ pub async fn save(
     let mut listed: Option<Vec<Source>> = None;
     for stage in Stage::ALL {
         let is_wanted = |name: &str, is_internal: bool| {
-            !is_internal && selection.has_topic(name) && !saved.contains_key(name)
+            has_user_records(name, is_internal)
+                && selection.has_topic(name)
+                && !saved.contains_key(name)
         };
         let mut sources = match listed.take() {
             Some(sources) => sources,

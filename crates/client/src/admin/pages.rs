@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use millrace_model::mqtt_topics::source_of_retained;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest,
@@ -15,6 +16,12 @@ use crate::{ClientError, ClusterClient, PartitionMetadata, TopicMetadata, TopicP
 
 /// Tells by a topic's name, and by whether it is internal, whether the caller wants it.
 pub type TopicChoice<'a> = &'a (dyn Fn(&str, bool) -> bool + Sync);
+
+/// Whether a topic has records of users, which backups, mirrors and erasures must cover. The copies of retained MQTT
+/// messages do, although brokers mark their topics as internal.
+pub fn has_user_records(name: &str, is_internal: bool) -> bool {
+    !is_internal || source_of_retained(name).is_some()
+}
 
 /// The topics that a client may describe, in the order of their names. Each page shows the cluster
 /// at its own time. A broker without DescribeTopicPartitions gives all topics as one page.

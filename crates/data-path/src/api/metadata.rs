@@ -36,7 +36,7 @@ use millrace_protocol::messages::metadata_response::{
 use super::{Context, LongBody, RequestError};
 use crate::access::authorize::Grants;
 use crate::api::common::authorized;
-use crate::api::common::internal::is_internal;
+use crate::api::common::internal::is_listed_as_internal;
 use crate::node::endpoint;
 
 mod all_topics;
@@ -252,7 +252,7 @@ impl View<'_> {
             None => MetadataResponseTopic {
                 error_code: missing(name).code(),
                 name: Some(name.to_owned()),
-                is_internal: is_internal(name),
+                is_internal: is_listed_as_internal(name),
                 ..Default::default()
             },
         }
@@ -273,7 +273,7 @@ impl View<'_> {
         MetadataResponseTopic {
             name: Some(topic.name.as_str().to_owned()),
             topic_id: topic.id.0,
-            is_internal: is_internal(topic.name.as_str()),
+            is_internal: is_listed_as_internal(topic.name.as_str()),
             partitions: partitions.collect(),
             ..Default::default()
         }

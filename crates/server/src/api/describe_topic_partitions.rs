@@ -19,7 +19,7 @@ use millrace_protocol::report::Omissions;
 use super::metadata::{missing, offline_replicas, reachable_leader};
 use super::{Context, broker_numbers};
 use millrace_data_path::api::common::authorized;
-use millrace_data_path::api::common::internal::is_internal;
+use millrace_data_path::api::common::internal::{is_internal, is_listed_as_internal};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -146,7 +146,7 @@ impl Page<'_> {
             }
             let mut described = DescribeTopicPartitionsResponseTopic {
                 name: Some(name.to_owned()),
-                is_internal: is_internal(name),
+                is_internal: is_listed_as_internal(name),
                 ..Default::default()
             };
             let Some(topic) = self.image.topic_named(name) else {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use millrace_client::ClusterClient;
-use millrace_client::admin::pages::name_of;
+use millrace_client::admin::pages::{has_user_records, name_of};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
@@ -200,7 +200,8 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
         for topic in page.iter().filter(|topic| filter.matches(name_of(topic))) {
             let name = name_of(topic).to_owned();
             let is_registry = name == SCHEMAS && is_adopted(cluster).await.unwrap_or(false);
-            if topic.is_internal || is_registry { internal = Some(name) } else { names.push(name) }
+            let is_closed = is_registry || !has_user_records(&name, topic.is_internal);
+            if is_closed { internal = Some(name) } else { names.push(name) }
         }
     }
     match internal {

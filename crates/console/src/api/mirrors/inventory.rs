@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_client::admin::pages::name_of;
+use millrace_client::admin::pages::{has_user_records, name_of};
 use millrace_client::admin::shared_configs;
 use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX, TOPICS, TopicNote};
 use millrace_model::{MirrorOf, Operation, TopicId, Uuid};
@@ -41,7 +41,7 @@ impl Inventory {
         let mut pages = client.topic_pages("");
         while let Some(page) = pages.next_page().await? {
             let mut ids = BTreeMap::new();
-            for topic in page.iter().filter(|topic| !topic.is_internal) {
+            for topic in page.iter().filter(|topic| has_user_records(name_of(topic), topic.is_internal)) {
                 if let Some(mirror) = name_of(topic).strip_prefix(TOPIC_PREFIX) {
                     inventory.mirrored.entry(mirror.to_owned()).or_default();
                 } else if may_see_settings(topic.topic_authorized_operations) {

@@ -3,6 +3,7 @@
 
 use millrace_coordinator_runtime::{CoordinatorKind, Coordinators};
 use millrace_model::ErrorCode;
+use millrace_model::mqtt_topics::source_of_retained;
 use millrace_protocol::batch::{HEADER_BYTES, RecordSet};
 use millrace_protocol::compression::output_limit;
 
@@ -12,6 +13,12 @@ use crate::api::metadata::auto_creation;
 
 pub use millrace_metadata::internal_topics::is_internal;
 pub use millrace_model::topic_names::{CLUSTER_METADATA, GROUP_OFFSETS};
+
+/// Whether lists of topics mark this one as internal, so that subscriptions by pattern skip it. They would otherwise
+/// get each retained MQTT message a second time.
+pub fn is_listed_as_internal(name: &str) -> bool {
+    is_internal(name) || source_of_retained(name).is_some()
+}
 
 /// Checks a client's batch for an internal topic. A record that the coordinator cannot read would keep
 /// the partition from loading on every broker.

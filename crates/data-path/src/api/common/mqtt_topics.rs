@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_config::{broker, configs_of, topic};
-use millrace_metadata::{Image, Resource};
+use millrace_metadata::{Broker, Image, Resource};
 use millrace_model::mqtt_topics::{
     REJECTED, REJECTED_REPLICAS, REJECTED_SETTINGS, RETAINED_SETTINGS, source_of_retained,
 };
 use millrace_model::{Operation, PartitionId, Principal, ResourceKind};
-use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use millrace_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 
 use super::internal::is_internal;
 use super::mirrors;
@@ -83,12 +85,12 @@ fn own_context(node: &Arc<Node>) -> Context {
 /// The messages belong to any route, so the topic is at least as safe as the cluster's defaults.
 fn rejected_topic(node: &Node, image: &Image) -> CreatableTopic {
     let config = node.config();
-    let possible = image.brokers().count().min(REJECTED_REPLICAS) as i16;
+    let possible = uncordoned(image).len().min(REJECTED_REPLICAS) as i16;
     let replicas = possible.max(config.default_replication_factor);
     let min_in_sync: i32 = config.settings.get(broker::MIN_INSYNC_REPLICAS);
     let raised =
         (replicas > 2 && min_in_sync < 2).then_some((topic::MIN_INSYNC_REPLICAS.name, "2"));
-    new_topic(REJECTED, replicas, REJECTED_SETTINGS.into_iter().chain(raised))
+    new_topic(image, REJECTED, replicas, REJECTED_SETTINGS.into_iter().chain(raised))
 }
 
 /// The copies are as safe as their `source`; `None` if that topic is missing or takes no MQTT messages.
@@ -99,21 +101,46 @@ fn retained_topic(image: &Image, name: &str, source: &str) -> Option<CreatableTo
     let own = configs_of(image, &Resource::topic(&found.name));
     let inherited = [topic::MIN_INSYNC_REPLICAS.name, topic::MILLRACE_DURABILITY.name];
     let inherited = inherited.into_iter().filter_map(|name| Some((name, own.get(name)?.as_str())));
-    Some(new_topic(name, replicas as i16, RETAINED_SETTINGS.into_iter().chain(inherited)))
+    let settings = RETAINED_SETTINGS.into_iter().chain(inherited);
+    Some(new_topic(image, name, replicas as i16, settings))
 }
 
 fn new_topic<'a>(
+    image: &Image,
     name: &str,
     replicas: i16,
     settings: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> CreatableTopic {
     let configs =
         settings.map(|(name, value)| CreatableTopicConfig::new(name.into(), Some(value.into())));
+    let assignment = assignment_with_stopped_brokers(image, replicas as usize);
+    let (num_partitions, replication_factor) =
+        if assignment.is_some() { (-1, -1) } else { (1, replicas) };
     CreatableTopic {
         name: name.to_owned(),
-        num_partitions: 1,
-        replication_factor: replicas,
+        num_partitions,
+        replication_factor,
+        assignments: Vec::from_iter(assignment),
         configs: configs.collect(),
         ..Default::default()
     }
+}
+
+/// The replicas of a new topic, if it needs a broker that was shut down. The controller chooses no such broker by
+/// itself, and devices would wait for its return.
+fn assignment_with_stopped_brokers(
+    image: &Image,
+    replicas: usize,
+) -> Option<CreatableReplicaAssignment> {
+    let mut brokers = uncordoned(image);
+    brokers.sort_by_key(|broker| (broker.shutting_down, broker.fenced));
+    let chosen = brokers.get(..replicas)?;
+    chosen.last()?.shutting_down.then(|| CreatableReplicaAssignment {
+        broker_ids: chosen.iter().map(|broker| broker.id.get()).collect(),
+        ..Default::default()
+    })
+}
+
+fn uncordoned(image: &Image) -> Vec<&Arc<Broker>> {
+    image.brokers().filter(|broker| !image.is_cordoned(broker.id)).collect()
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::TopicPartition;
+use millrace_client::admin::pages::has_user_records;
 use millrace_command_support::mirror_notes::{Finding, Level};
 use millrace_command_support::progress::HumanBytes;
 use millrace_model::ErrorCode;
@@ -109,7 +110,7 @@ impl Inventory {
     async fn list_topics(&mut self, mirror: &Mirror) -> Result<()> {
         let Mirror { source, settings, .. } = mirror;
         let mut all = source.ask("list the topics", source.client.list_topics()).await?;
-        all.retain(|(name, is_marked)| !is_marked && !is_internal(name));
+        all.retain(|(name, is_marked)| has_user_records(name, *is_marked) && !is_internal(name));
         let has_schemas = all.iter().any(|(name, _)| name == SCHEMAS);
         let names = all.into_iter().map(|(name, _)| name);
         self.topics_not_chosen = names.filter(|name| !settings.has_topic(name)).collect();
