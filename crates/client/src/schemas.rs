@@ -23,7 +23,7 @@ pub use self::keys::{EncodedKey, KeySchemas};
 use crate::cluster::ClusterClient;
 use crate::consumer::ConsumerRecord;
 use crate::error::ClientError;
-use crate::registry::path_segment;
+use crate::registry::{RegistryAnswer, path_segment};
 
 /// The memory of a cache.
 const CACHE_BYTES: usize = 16 << 20;
@@ -150,6 +150,16 @@ type Question = (String, String, SchemaChoice);
 /// The versions of each caller and subject, with the time at which they expire.
 type Versions = BoundedCache<(String, String), (Instant, Vec<u32>)>;
 
+/// Answers a GET of a path in place of the brokers' registry.
+type StandIn = dyn Fn(&str) -> RegistryAnswer + Send + Sync;
+
+/// Who gets the calls.
+#[derive(Clone, Copy)]
+struct Asked<'a> {
+    client: &'a ClusterClient,
+    stand_in: Option<&'a StandIn>,
+}
+
 /// Schemas that were fetched lately.
 pub struct SchemaCache {
     /// With the times at which they expire.
@@ -157,6 +167,16 @@ pub struct SchemaCache {
     versions: Mutex<Versions>,
     /// Parsing takes many times the memory of a schema, so one is parsed at a time.
     parser: Arc<tokio::sync::Mutex<()>>,
+    stand_in: Option<Box<StandIn>>,
+}
+
+impl SchemaCache {
+    /// A cache for look-ups only, which never asks the brokers. `answer` gets the path of each call.
+    pub fn answered_by(
+        answer: impl Fn(&str) -> RegistryAnswer + Send + Sync + 'static,
+    ) -> SchemaCache {
+        SchemaCache { stand_in: Some(Box::new(answer)), ..SchemaCache::default() }
+    }
 }
 
 impl Default for SchemaCache {
@@ -165,6 +185,7 @@ impl Default for SchemaCache {
             kept: Mutex::new(BoundedCache::new(usize::MAX, CACHE_BYTES)),
             versions: Mutex::new(BoundedCache::new(usize::MAX, VERSIONS_BYTES)),
             parser: Arc::default(),
+            stand_in: None,
         }
     }
 }
@@ -212,17 +233,21 @@ impl Schemas<'_> {
         Ok(schema)
     }
 
+    fn asked(&self) -> Asked<'_> {
+        Asked { client: self.client, stand_in: self.cache.stand_in.as_deref() }
+    }
+
     async fn fetch(
         &self,
         subject: &str,
         choice: &SchemaChoice,
         known: Option<Arc<RegisteredSchema>>,
     ) -> Result<Arc<RegisteredSchema>, SchemaFailure> {
-        let answer = schema_answer(self.client, subject, choice).await?;
+        let answer = schema_answer(self.asked(), subject, choice).await?;
         if let Some(unchanged) = known.filter(|known| known.answer == answer) {
             return Ok(unchanged);
         }
-        let sources = with_references(self.client, Sources::with_all_references(&answer)?).await?;
+        let sources = with_references(self.asked(), Sources::with_all_references(&answer)?).await?;
         let turn = self.cache.parser.clone().lock_owned().await;
         let parse = move || (Definition::of_sources(&sources), turn);
         let definition = self.client.host().tasks.blocking(parse).await.0?;
@@ -280,7 +305,7 @@ impl ClusterClient {
         path: &str,
         body: &str,
     ) -> Result<Value, SchemaFailure> {
-        Ok(parsed(&ask(self, method, path, body).await?))
+        Ok(parsed(&ask(Asked { client: self, stand_in: None }, method, path, body).await?))
     }
 
     /// What is needed to show the records that name `id`. `subject` is where to look first.
@@ -292,35 +317,36 @@ impl ClusterClient {
         subject: &str,
         id: SchemaId,
     ) -> Result<Sources, SchemaFailure> {
-        with_references(self, Sources::new(&by_id(self, subject, id).await?)?).await
+        let registry = Asked { client: self, stand_in: None };
+        with_references(registry, Sources::new(&by_id(registry, subject, id).await?)?).await
     }
 }
 
 async fn schema_answer(
-    client: &ClusterClient,
+    registry: Asked<'_>,
     subject: &str,
     choice: &SchemaChoice,
 ) -> Result<Bytes, SchemaFailure> {
     let versions = format!("/subjects/{}/versions", path_segment(subject));
     match choice {
         SchemaChoice::Id(id) => {
-            let answer = by_id(client, subject, *id).await?;
+            let answer = by_id(registry, subject, *id).await?;
             let found = parsed(&answer);
             if has_context(subject) || !found["subject"].as_str().is_some_and(has_context) {
                 return Ok(answer);
             }
-            by_id(client, "", *id).await
+            by_id(registry, "", *id).await
         }
-        SchemaChoice::IdOfRecord(id) => by_id(client, subject, *id).await,
-        SchemaChoice::Version(version) => own_version(client, subject, &version.to_string()).await,
+        SchemaChoice::IdOfRecord(id) => by_id(registry, subject, *id).await,
+        SchemaChoice::Version(version) => own_version(registry, subject, &version.to_string()).await,
         SchemaChoice::AnyVersion(version) => {
-            own_version(client, subject, &format!("{version}?deleted=true")).await
+            own_version(registry, subject, &format!("{version}?deleted=true")).await
         }
-        SchemaChoice::Latest => own_version(client, subject, "latest").await,
+        SchemaChoice::Latest => own_version(registry, subject, "latest").await,
         SchemaChoice::Text(kind, text) => {
             let body = json!({"schemaType": kind.name(), "schema": text}).to_string();
-            ask(client, "POST", &versions, &body).await?;
-            ask(client, "POST", &format!("/subjects/{}", path_segment(subject)), &body).await
+            ask(registry, "POST", &versions, &body).await?;
+            ask(registry, "POST", &format!("/subjects/{}", path_segment(subject)), &body).await
         }
     }
 }
@@ -338,12 +364,12 @@ pub fn is_of_subject(version: &Value, subject: &str) -> bool {
 
 /// Refuses a version of another context, because its id means another schema in the subject's context.
 async fn own_version(
-    client: &ClusterClient,
+    registry: Asked<'_>,
     subject: &str,
     version: &str,
 ) -> Result<Bytes, SchemaFailure> {
     let path = format!("/subjects/{}/versions/{version}", path_segment(subject));
-    let answer = ask(client, "GET", &path, "").await?;
+    let answer = ask(registry, "GET", &path, "").await?;
     let fields = parsed(&answer);
     match fields["subject"].as_str() {
         Some(other) if !is_of_subject(&fields, subject) => {
@@ -357,41 +383,44 @@ async fn own_version(
 }
 
 async fn by_id(
-    client: &ClusterClient,
+    registry: Asked<'_>,
     subject: &str,
     id: SchemaId,
 ) -> Result<Bytes, SchemaFailure> {
     if let SchemaId::Guid(_) = id {
-        return ask(client, "GET", &format!("/schemas/guids/{id}"), "").await;
+        return ask(registry, "GET", &format!("/schemas/guids/{id}"), "").await;
     }
     let path = format!("/schemas/ids/{id}");
-    match ask(client, "GET", &format!("{path}?subject={}", path_segment(subject)), "").await {
+    match ask(registry, "GET", &format!("{path}?subject={}", path_segment(subject)), "").await {
         Err(SchemaFailure::Refused { status: 403 | 404, .. }) => {
-            ask(client, "GET", &path, "").await
+            ask(registry, "GET", &path, "").await
         }
         answer => answer,
     }
 }
 
 async fn with_references(
-    client: &ClusterClient,
+    registry: Asked<'_>,
     mut sources: Sources,
 ) -> Result<Sources, SchemaFailure> {
     while let Some(reference) = sources.missing() {
         let subject = path_segment(&reference.subject);
         let path = format!("/subjects/{subject}/versions/{}?deleted=true", reference.version);
-        sources.add(reference, &ask(client, "GET", &path, "").await?)?;
+        sources.add(reference, &ask(registry, "GET", &path, "").await?)?;
     }
     Ok(sources)
 }
 
 async fn ask(
-    client: &ClusterClient,
+    registry: Asked<'_>,
     method: &str,
     path: &str,
     body: &str,
 ) -> Result<Bytes, SchemaFailure> {
-    let answer = client.call_registry(method, path, body.as_bytes()).await;
+    let answer = match registry.stand_in {
+        Some(stand_in) => Ok(stand_in(path)),
+        None => registry.client.call_registry(method, path, body.as_bytes()).await,
+    };
     let answer = answer.map_err(|error| SchemaFailure::Client(Box::new(error)))?;
     if answer.status == 200 {
         return Ok(answer.body);

@@ -118,6 +118,9 @@ fn an_erasure_fails_if_its_key_fits_no_schema_and_matches_no_record() {
     check(&node, "millrace get --topic orders --key 7", 1, &["matches no schema of"]);
     check(&node, "millrace erase --topic plain --key 7 --yes", 0, &["Nothing matched."]);
     check(&node, "millrace erase --topic orders --key-hex 07 --yes", 0, &["Nothing matched."]);
+    let absent = "millrace erase --topic 'orders|plain' --key ann --yes";
+    check(&node, absent, 1, &["add --accept-incomplete"]);
+    check(&node, &format!("{absent} --accept-incomplete"), 0, &["Nothing matched."]);
     let both = r#"millrace erase --topic 'orders|plain' --key '{"id": 7}' --yes"#;
     check(&node, both, 0, &["Found 1 record in orders.", "complete: 1 copies"]);
 
@@ -258,4 +261,38 @@ async fn bytes_without_an_id_are_the_key_only_beside_a_header_that_has_it() {
         0,
         &["complete: 2 copies"],
     );
+}
+
+/// A mirror's target and a cluster with another registry have a topic `_schemas` that the brokers do not serve.
+#[test]
+fn keys_are_decoded_with_the_schemas_of_a_registry_that_is_not_adopted() {
+    let node = Node::start("");
+    register(&node, "orders-key", "key.avsc", &record_schema(""));
+    check(&node, "millrace topics create orders --partitions 1", 0, &[]);
+    produce(&node, "orders", r#"{"id":1}\ta\n{"id":2}\tb\n"#);
+    check(&node, "millrace schemas adopt --undo", 0, &[]);
+    check(&node, "while millrace schemas list; do sleep 0.1; done", 0, &[]);
+    let erase = r#"millrace erase --topic orders --key '{"id":1}' --yes"#;
+    check(&node, erase, 0, &["complete: 1 copies"]);
+    assert_eq!(offsets(&node, "orders", 1), "1");
+    check(&node, erase, 0, &["Nothing matched."]);
+}
+
+#[tokio::test]
+async fn an_erasure_fails_if_all_keys_name_schemas_of_a_registry_outside_the_cluster() {
+    let node = Node::start("");
+    let with_id: &[u8] = b"\0\0\0\0\x07\x06ann";
+    let long = 1_800_000_000_000_i64.to_be_bytes();
+    let topics: [(&str, &[&[u8]]); 3] =
+        [("names", &[with_id]), ("binary", &[with_id, b"\xffother"]), ("times", &[&long])];
+    for (topic, keys) in topics {
+        check(&node, &format!("millrace topics create {topic} --partitions 1"), 0, &[]);
+        send(&node, topic, &Vec::from_iter(keys.iter().map(|key| (*key, None)))).await;
+    }
+    let erase = "millrace erase --topic names --key ann --yes";
+    check(&node, erase, 1, &["cannot be decoded", "--key-hex"]);
+    check(&node, &format!("{erase} --accept-incomplete"), 0, &[]);
+    let by_bytes = "millrace erase --topic names --key-hex 000000000706616e6e --yes";
+    check(&node, by_bytes, 0, &["complete: 1 copies"]);
+    check(&node, "millrace erase --topic 'binary|times' --key ann --yes", 0, &["Nothing matched."]);
 }

@@ -242,8 +242,8 @@ impl Schemas<'_> {
             return Ok(versions);
         }
         let path = format!("/subjects/{}/versions?deleted=true", path_segment(subject));
-        let versions: Vec<u32> = match self.client.read_registry(&path).await {
-            Ok(list) => serde_json::from_value(list).unwrap_or_default(),
+        let versions: Vec<u32> = match super::ask(self.asked(), "GET", &path, "").await {
+            Ok(list) => serde_json::from_slice(&list).unwrap_or_default(),
             // With 503, the topic `_schemas` belongs to another registry.
             Err(SchemaFailure::Refused { status: 404 | 503, .. }) => Vec::new(),
             Err(SchemaFailure::Client(error))

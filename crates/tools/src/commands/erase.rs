@@ -8,6 +8,7 @@ mod letters;
 mod mqtt;
 mod orders;
 mod read;
+mod registry;
 mod report;
 mod search;
 mod sources;
@@ -21,6 +22,7 @@ use bytes::Bytes;
 use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_client::admin::pages::{has_user_records, name_of};
+use millrace_client::schemas::SchemaCache;
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
@@ -126,7 +128,11 @@ async fn erase(
     wait: Duration,
 ) -> Result<(), Failure> {
     let output = args.output;
-    let mut sources = Box::pin(Sources::search(cluster, args, topics, keys)).await?;
+    let schemas = match topics.first().filter(|_| keys.has_text()) {
+        Some(topic) => Box::pin(registry::schemas(cluster, topic)).await?,
+        None => SchemaCache::default(),
+    };
+    let mut sources = Box::pin(Sources::search(cluster, &schemas, args, topics, keys)).await?;
     let mut letters = Box::pin(DeadLetters::of(cluster, topics)).await?;
     Box::pin(letters.search(&mut sources.judges)).await;
     report::print(keys, &sources, &letters, output);

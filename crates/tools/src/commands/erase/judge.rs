@@ -25,6 +25,7 @@ pub type Judges<'a> = BTreeMap<&'a str, Judge<'a>>;
 pub struct Judge<'a> {
     topic: &'a str,
     keys: &'a Keys,
+    cache: &'a SchemaCache,
     matcher: KeyMatcher<'a>,
     /// Whether the topic's keys have schemas. Otherwise a key that only begins like the id of a schema is binary.
     pub has_schemas: bool,
@@ -54,10 +55,11 @@ impl<'a> Judge<'a> {
     /// Fetches the schemas of a topic's keys.
     pub async fn of(
         cluster: &ClusterClient,
+        cache: &'a SchemaCache,
         topic: &'a str,
         keys: &'a Keys,
     ) -> Result<Judge<'a>, Failure> {
-        let registry = Schemas { client: cluster, cache: &SchemaCache::default(), caller: "" };
+        let registry = Schemas { client: cluster, cache, caller: "" };
         let schemas = match keys.has_text() {
             false => Default::default(),
             true => registry.of_keys(topic).await.map_err(|why| {
@@ -69,7 +71,8 @@ impl<'a> Judge<'a> {
         };
         let has_schemas = !schemas.is_empty();
         let matcher = KeyMatcher::new(schemas, &keys.texts);
-        let mut judge = Judge { topic, keys, matcher, has_schemas, new_schemas: BTreeSet::new() };
+        let new_schemas = BTreeSet::new();
+        let mut judge = Judge { topic, keys, cache, matcher, has_schemas, new_schemas };
         if keys.has_text() {
             Box::pin(judge.learn_from_sample(cluster, &registry)).await;
         }
@@ -80,8 +83,12 @@ impl<'a> Judge<'a> {
     /// The search meets any error again if it matters.
     async fn learn_from_sample(&mut self, cluster: &ClusterClient, registry: &Schemas<'_>) {
         let mut examples = BTreeMap::new();
+        let mut has_plain_keys = false;
         let mut note = |record: &ConsumerRecord| {
             let header = schema_header(record);
+            has_plain_keys |= record.key.as_ref().is_some_and(|key| {
+                matches!(SchemaId::of(None, key), None | Some(SchemaId::Number(0)))
+            });
             // A long integer, such as a timestamp, begins like the id of a schema.
             let key = record.key.as_ref().filter(|key| header.is_some() || key.len() != 8);
             if let Some(id) = key.and_then(|key| SchemaId::of(header.map(|id| &id[..]), key)) {
@@ -89,6 +96,8 @@ impl<'a> Judge<'a> {
             }
         };
         _ = Box::pin(read_sample(cluster, self.topic, &mut note)).await;
+        // If all keys name a schema, it may be in a registry outside the cluster. No text is the bytes of such a key.
+        self.has_schemas |= !examples.is_empty() && !has_plain_keys;
         for (id, record) in examples {
             if self.matcher.compare(&record) == KeyComparison::NewSchema(id) {
                 _ = self.matcher.learn(registry, self.topic, id).await;
@@ -142,7 +151,7 @@ impl<'a> Judge<'a> {
         if self.new_schemas.is_empty() {
             return Ok(false);
         }
-        let registry = Schemas { client: cluster, cache: &SchemaCache::default(), caller: "" };
+        let registry = Schemas { client: cluster, cache: self.cache, caller: "" };
         let mut has_changed = !std::mem::replace(&mut self.has_schemas, true);
         for id in std::mem::take(&mut self.new_schemas) {
             has_changed |= self.matcher.learn(&registry, self.topic, id).await?;

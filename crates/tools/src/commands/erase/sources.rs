@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use millrace_client::admin::erasures::PlannedTopic;
+use millrace_client::schemas::SchemaCache;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_command_support::failure::Failure;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -42,6 +43,7 @@ impl<'a> Sources<'a> {
     /// Searches all topics. It fails if a topic needs the search, and cannot be searched.
     pub async fn search(
         cluster: &'a ClusterClient,
+        schemas: &'a SchemaCache,
         args: &'a EraseArgs,
         topics: &'a [String],
         keys: &'a Keys,
@@ -49,12 +51,15 @@ impl<'a> Sources<'a> {
         let (judges, misfits) = Default::default();
         let mut sources = Sources { cluster, args, keys, judges, topics: Vec::new(), misfits };
         for topic in topics {
-            sources.judges.insert(topic, Box::pin(Judge::of(cluster, topic, keys)).await?);
+            let judge = Box::pin(Judge::of(cluster, schemas, topic, keys)).await?;
+            sources.judges.insert(topic, judge);
             let source = Box::pin(sources.search_topic(topic)).await?;
             check_shared(keys, &source.search)?;
             sources.topics.push(source);
         }
-        let with_schemas = || sources.judges.iter().filter(|(_, judge)| judge.has_schemas);
+        let knows_schemas =
+            |judge: &Judge<'_>| judge.has_schemas && !judge.matcher().schemas().is_empty();
+        let with_schemas = || sources.judges.iter().filter(|(_, judge)| knows_schemas(judge));
         let mut misfits = BTreeMap::new();
         if let Some((topic, _)) = with_schemas().next() {
             let fits = |text: &str| {
@@ -129,7 +134,12 @@ impl<'a> Sources<'a> {
     }
 
     /// Fails for a key that fits no schema and is not among the `matched` ones, because it is probably misspelled.
+    /// The user can accept that if the key may be meant for a topic with plain keys.
     pub fn check_fit(&self, matched: &BTreeSet<usize>) -> Result<(), Failure> {
+        let has_plain_topic = self.topics.iter().any(|source| !source.has_schemas);
+        if has_plain_topic && self.args.accept_incomplete {
+            return Ok(());
+        }
         let mut misfits = self.misfits.iter().filter(|(number, _)| !matched.contains(number));
         let Some((number, topic)) = misfits.next() else { return Ok(()) };
         let schemas = self.judges[topic].matcher().schemas();
@@ -146,6 +156,9 @@ impl<'a> Sources<'a> {
         let others = BTreeSet::from_iter(misfits.map(|(number, _)| *number));
         if !others.is_empty() {
             message += &format!(" These keys fit no schema either: {}.", self.keys.names(&others));
+        }
+        if has_plain_topic {
+            message += " If the keys are meant for the other topics, add --accept-incomplete.";
         }
         Err(Failure::new(message))
     }
