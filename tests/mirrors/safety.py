@@ -216,6 +216,45 @@ def erased_keys_do_not_come_back(old: Site, new: Site) -> None:
     mirror.do("promote", "--topic", "erased", *QUIET)
 
 
+def retained_messages_go_with_their_topic(old: Site, new: Site) -> None:
+    for topic in ("rooms", "rooms-private"):
+        for name in (topic, f"__mqtt_retained-{topic}"):
+            old.create(name, 1)
+            old.write(name, "a")
+    mirror = mirror_of(old, new, "rooms", "exclude=rooms-private")
+    prefixed = mirror_of(old, new, "prefixed", "topics=.*rooms", "prefix=old.")
+    for one in (mirror, prefixed):
+        one.start()
+        one.do("wait")
+    assert {name for name in new.do("topics list").split() if "rooms" in name} == {"rooms", "__mqtt_retained-rooms", "old.rooms", "_mirror-rooms"}
+    mirror.do("promote", "--topic", "rooms", *QUIET)
+    new.write("__mqtt_retained-rooms", "b")
+    for one in (mirror, prefixed):
+        one.stop()
+
+
+def restored_records_stay_in_the_copy(old: Site, new: Site) -> None:
+    def write_ancient(topic: str) -> None:
+        old.create(topic, 1, retention_ms=-1)
+        producer = old.producer(topic)
+        producer.produce(topic, "ancient", timestamp=1)
+        assert producer.flush(left()) == 0
+
+    write_ancient("saved")
+    write_ancient("revived-witness")
+    mirror = mirror_of(old, new, "revived")
+    mirror.start()
+    folder = Path(old.folder).parent / "backups"
+    old.do(f"backup {folder} --topic saved")
+    old.do(f"restore {folder} --topic saved --rename saved=revived --config retention.ms=3600000")
+    mirror.do("wait")
+    until("the copy has the retention", lambda: "retention.ms=3600000" in new.do("configs --describe --topic revived"))
+    old.do("configs --alter --topic revived-witness --add-config retention.ms=3600000")
+    until("retention has run", lambda: ":0:1" in new.do("get-offsets --topic revived-witness --time earliest"))
+    assert new.values("revived") == {0: "ancient"}
+    mirror.stop()
+
+
 def compaction_is_no_erasure(old: Site, new: Site) -> None:
     old.create("rows", 1, cleanup_policy="compact", segment_ms=1, min_cleanable_dirty_ratio=0)
     old.write("rows", "replaced first second")
@@ -272,5 +311,5 @@ def a_mistaken_exclusion_copies_nothing_and_stops_nothing(old: Site, new: Site) 
 
 
 run_cases([replicas_are_kept_or_added, safety_settings_and_validation_are_kept, a_queue_keeps_its_dead_letters,
-           a_share_group_of_kafka_needs_a_start, erased_keys_do_not_come_back, compaction_is_no_erasure,
-           a_failover_lists_the_risks_without_the_source, a_mistaken_exclusion_copies_nothing_and_stops_nothing, schema_ids_keep_their_meaning])
+           a_share_group_of_kafka_needs_a_start, erased_keys_do_not_come_back, retained_messages_go_with_their_topic, compaction_is_no_erasure,
+           restored_records_stay_in_the_copy, a_failover_lists_the_risks_without_the_source, a_mistaken_exclusion_copies_nothing_and_stops_nothing, schema_ids_keep_their_meaning])

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_client::admin::pages::has_user_records;
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
@@ -104,7 +105,8 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("restore")?;
     // The checks of settings ask one of the brokers that this finds.
     cluster.refresh(Some(&[]), false).await?;
-    rename::apply(&mut manifest, &args.rename)?;
+    let renames = rename::with_retained_copies(&manifest, &args.rename);
+    rename::apply(&mut manifest, &renames)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output
         .line(format!("Snapshot {snapshot} of cluster {}, from {began}.", manifest.cluster_id));
@@ -119,7 +121,7 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     }
     let complete = Box::pin(prepare(args, cluster, archive, &mut manifest)).await?;
     Box::pin(retention::check(cluster, &manifest)).await?;
-    let risks = Box::pin(origin.risks(cluster, archive, &manifest, &args.rename)).await?;
+    let risks = Box::pin(origin.risks(cluster, archive, &manifest, &renames)).await?;
     risks.accept(args.force)?;
     targets(cluster, archive, &manifest).for_each(|target| target.warn());
     if !args.dry_run {
@@ -235,7 +237,8 @@ async fn prepare(
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<String>, Failure> {
     let listed = cluster.list_topics().await?.into_iter();
-    let existing = set_of(listed.filter(|(_, internal)| !internal).map(|(name, _)| name));
+    let listed = listed.filter(|(name, is_internal)| has_user_records(name, *is_internal));
+    let existing = set_of(listed.map(|(name, _)| name));
     if args.groups_only {
         positions::fit_to_logs(cluster, manifest, &existing).await?;
         positions::check_queues(cluster, manifest).await?;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use clap::{Args, ValueEnum};
 use millrace_command_support::failure::Failure;
+use millrace_command_support::topic_filter::covers;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -84,7 +85,9 @@ impl Selection {
 
     /// Whether this topic is chosen.
     pub fn has_topic(&self, name: &str) -> bool {
-        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
+        let matches = |patterns: &[Pattern]| {
+            covers(name, |name| patterns.iter().any(|pattern| pattern.matches(name)))
+        };
         (self.topic.is_empty() || matches(&self.topic)) && !matches(&self.exclude)
     }
 

@@ -1,5 +1,6 @@
 //! Topics by regular expression, as the stock tools take them.
 
+use millrace_model::mqtt_topics::source_of_retained;
 use regex::Regex;
 
 use crate::failure::Failure;
@@ -31,6 +32,11 @@ impl TopicFilter {
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
+}
+
+/// Whether a selection or an exclusion covers a topic. The copies of a topic's retained MQTT messages go with that topic.
+pub fn covers(topic: &str, matches: impl Fn(&str) -> bool) -> bool {
+    matches(topic) || source_of_retained(topic).is_some_and(matches)
 }
 
 fn literal_prefix(expression: &str) -> String {

@@ -8,6 +8,7 @@ use millrace_client::admin::pages::has_user_records;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_command_support::mirror_notes::{Finding, Level};
 use millrace_host::{Host, Mutex};
+use millrace_model::mqtt_topics::RETAINED_PREFIX;
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, MirrorOf, TopicId, map_of, set_of};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
@@ -226,10 +227,15 @@ impl Mirror {
             mistakes.lock().retain(|part| !part.filter.matches(name));
             has_user_records(name, is_internal) && self.settings.has_topic(name)
         };
-        let listed = self
-            .source
-            .ask("list the topics", self.source.client.find_topics(prefix, &choice))
-            .await?;
+        let mut prefixes = vec![prefix.to_owned()];
+        if !RETAINED_PREFIX.starts_with(prefix) && self.source.has_mirrors().await? {
+            prefixes.push(format!("{RETAINED_PREFIX}{prefix}"));
+        }
+        let mut listed = Vec::new();
+        for prefix in &prefixes {
+            let listing = self.source.client.find_topics(prefix, &choice);
+            listed.extend(self.source.ask("list the topics", listing).await?);
+        }
         let withheld = map_of(listed.iter().filter_map(|topic| {
             let mistakes = mistakes.lock();
             let part = mistakes.iter().find(|part| part.may_mean(&topic.name))?;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_command_support::mirror_notes::TOPIC_PREFIX;
-use millrace_command_support::topic_filter::TopicFilter;
+use millrace_command_support::topic_filter::{TopicFilter, covers};
+use millrace_model::mqtt_topics::{REJECTED, source_of_retained};
 use millrace_model::topic_names::{CLUSTER_METADATA, INTERNAL};
 use millrace_model::{MirrorOf, TopicName};
 use millrace_protocol::hash::murmur2;
@@ -98,7 +99,7 @@ impl Alternative {
 
     /// Whether it is doubtful, and its writer probably meant this topic.
     pub fn may_mean(&self, name: &str) -> bool {
-        self.meant.as_ref().is_some_and(|meant| meant.matches(name))
+        self.meant.as_ref().is_some_and(|meant| covers(name, |name| meant.matches(name)))
     }
 }
 
@@ -222,14 +223,16 @@ impl Settings {
 
     /// Whether the source's topic of this name is to be copied.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
+        // With a prefix, the copies of retained MQTT messages would escape the ACLs and the erasures of their topic.
         !is_internal(name)
-            && self.topics.as_ref().is_none_or(|topics| topics.matches(name))
+            && (self.prefix.is_empty() || source_of_retained(name).is_none())
+            && self.topics.as_ref().is_none_or(|topics| covers(name, |name| topics.matches(name)))
             && !self.is_excluded(name)
     }
 
     /// Whether `exclude` matches a name at the source.
     pub(crate) fn is_excluded(&self, name: &str) -> bool {
-        self.exclude.as_ref().is_some_and(|exclude| exclude.matches(name))
+        self.exclude.as_ref().is_some_and(|exclude| covers(name, |name| exclude.matches(name)))
     }
 
     /// The parts of `exclude` that are mistakes, unless they match a topic.
@@ -267,7 +270,7 @@ impl Settings {
 /// Whether a topic holds the state of its cluster or of a mirror.
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
-        || [CLUSTER_METADATA, KAFKAS_TIERS, millrace_model::mqtt_topics::REJECTED].contains(&name)
+        || [CLUSTER_METADATA, KAFKAS_TIERS, REJECTED].contains(&name)
         || name.starts_with(TOPIC_PREFIX)
 }
 

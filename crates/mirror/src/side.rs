@@ -4,6 +4,7 @@ mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt, stream};
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 pub use self::records::{
     CONSUMER, Fetched, INSPECTOR, LAST_VERSION_WITH_NAMES, fetch_topics, fetch_version,
 };
+use crate::core::topic_settings::RESTORE_TIME;
 use crate::error::{Error, Result};
 use crate::limits::{CONCURRENCY, PAUSE};
 
@@ -355,6 +357,20 @@ impl Side {
             }
         }
         Ok(found)
+    }
+
+    /// All settings of these topics, with their restore times. A restore sets its time and the retention in one
+    /// change, so the time is read last: the retention without it would delete the restored records.
+    pub async fn all_settings(&self, topics: &[String]) -> Result<BTreeMap<String, SharedConfigs>> {
+        let mut all = self.settings(topics, &[], None).await?;
+        if !all.is_empty() && self.has_mirrors().await? {
+            for (name, time) in self.settings(topics, &[RESTORE_TIME], None).await? {
+                if let Some(entries) = all.get_mut(&name).filter(|_| !time.is_empty()) {
+                    Arc::make_mut(entries).extend(time.iter().cloned());
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// Those of the topics that are mirrors.

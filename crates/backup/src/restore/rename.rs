@@ -3,6 +3,7 @@
 
 use millrace_command_support::failure::Failure;
 use millrace_model::map_of;
+use millrace_model::mqtt_topics::retained_topic_of;
 use millrace_model::topic_names::{INTERNAL, REGISTRY_MARK};
 
 use crate::manifest::Manifest;
@@ -45,6 +46,17 @@ pub fn old_name<'a>(renames: &'a [Rename], name: &'a str) -> &'a str {
 /// The name under which the snapshot's topic `name` is restored.
 pub fn new_name<'a>(renames: &'a [Rename], name: &'a str) -> &'a str {
     renames.iter().find(|rename| rename.old == name).map_or(name, |rename| &rename.new)
+}
+
+/// The `given` renames, and those that keep the copies of retained MQTT messages with their topics.
+pub fn with_retained_copies(manifest: &Manifest, given: &[Rename]) -> Vec<Rename> {
+    let implied = given.iter().filter_map(|Rename { old, new }| {
+        Some(Rename { old: retained_topic_of(old)?, new: retained_topic_of(new)? })
+    });
+    let implied = implied.filter(|Rename { old, .. }| {
+        manifest.topics.contains_key(old) && given.iter().all(|rename| rename.old != *old)
+    });
+    given.iter().cloned().chain(implied).collect()
 }
 
 /// Renames all topics at once, so two of them can swap their names.

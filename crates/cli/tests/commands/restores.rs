@@ -206,3 +206,20 @@ fn before_the_upgrade_is_finalized_only_a_restore_that_would_lose_records_is_ref
     expect(&node, finalize);
     wait_for(&node, &expired);
 }
+
+#[test]
+fn retained_mqtt_messages_are_selected_excluded_and_renamed_with_their_topic() {
+    let node = Node::start("");
+    for topic in ["rooms", "health", "__mqtt_retained-rooms", "__mqtt_retained-health"] {
+        expect(
+            &node,
+            &format!("millrace topics create {topic}; echo a | millrace produce {topic}"),
+        );
+    }
+    check(&node, "millrace backup others --exclude health", 0, &["2 topic(s)"]);
+    check(&node, "millrace backup saved --topic rooms", 0, &["2 topic(s)"]);
+    let restore = "millrace restore saved --topic rooms --rename rooms=halls";
+    check(&node, restore, 0, &["Restored 2 topic(s)"]);
+    wait_for(&node, "millrace topics list | grep -x __mqtt_retained-halls");
+    check(&node, restore, 0, &["Restored 0 topic(s)"]);
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_command_support::mirror_notes::Level;
-use millrace_command_support::topic_filter::TopicFilter;
+use millrace_command_support::topic_filter::{TopicFilter, covers};
 use millrace_host::{Backoff, Clock};
 use millrace_model::MirrorOf;
 use serde::Serialize;
@@ -92,7 +92,9 @@ impl Order {
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        let matches = |all: &[(String, TopicFilter)]| all.iter().any(|(_, one)| one.matches(name));
+        let matches = |all: &[(String, TopicFilter)]| {
+            covers(name, |name| all.iter().any(|(_, one)| one.matches(name)))
+        };
         (self.topics.is_empty() || matches(&self.topics)) && !matches(&self.excluded)
     }
 

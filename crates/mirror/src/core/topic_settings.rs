@@ -7,7 +7,7 @@ use millrace_model::map_of;
 
 /// The settings that decide which records a topic takes and keeps. A mirror has the source's values,
 /// also inherited ones, since the defaults of this cluster may differ.
-const COPIED: [&str; 18] = [
+const COPIED: [&str; 19] = [
     POLICY,
     "compression.type",
     "delete.retention.ms",
@@ -26,7 +26,10 @@ const COPIED: [&str; 18] = [
     MIN_INSYNC_REPLICAS,
     DURABILITY,
     UNCLEAN_ELECTION,
+    RESTORE_TIME,
 ];
+/// Retention counts from this time in a restored topic. Brokers describe it only if it is asked for by its name.
+pub const RESTORE_TIME: &str = "millrace.restore.time.ms";
 /// The settings of schema validation, with their defaults. Millrace describes them only if the topic sets them.
 const VALIDATION: [(&str, &str); 5] = [
     ("confluent.key.schema.validation", "false"),

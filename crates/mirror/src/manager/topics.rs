@@ -76,7 +76,7 @@ pub async fn plan(
     let Some(first) = names.first() else { return Ok(Vec::new()) };
     let overrides = &mirror.settings.overrides;
     let defaults = Defaults::read(mirror, &mirror.settings.name_here(first)).await?;
-    let described = mirror.source.settings(names, &[], None).await?;
+    let described = mirror.source.all_settings(names).await?;
     let brokers = mirror.here.usable_brokers().await.len();
     // With the wrong policy or retention, a copy would lose records.
     let is_stated = overrides
@@ -188,9 +188,9 @@ pub async fn follow_settings(
 pub async fn copy_settings(mirror: &Mirror, topics: Vec<&Topic>) -> Result<()> {
     let Mirror { source, here, settings, .. } = mirror;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
-    let theirs = source.settings(&names, &[], None).await?;
+    let theirs = source.all_settings(&names).await?;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
-    let ours = here.settings(&names, &[], None).await?;
+    let ours = here.all_settings(&names).await?;
     let mut defaults = None;
     let mut outcomes = Vec::new();
     for topic in topics {

@@ -22,9 +22,9 @@ use crate::side::{Bound, INSPECTOR, Side};
 /// The kind of these risks in the notes.
 pub const KIND: &str = "schemas";
 
-const REMEDY: &str = "add _schemas to topics in the mirror's file if this cluster has no registry \
-                      yet, or import the source's schemas here with their ids. Otherwise all \
-                      readers of the topic must keep using the source's registry";
+const REMEDY: &str = "copy _schemas too, without a prefix, if this cluster has no registry yet, or \
+                      import the source's schemas here with their ids. Otherwise all readers of \
+                      the topic must keep using the source's registry";
 
 /// The id and the end of a cluster's `_schemas`; `None` if the client sees no such topic.
 type Version = Option<(String, i64)>;

@@ -77,6 +77,7 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
         match described {
             Ok(mut entries) => {
                 entries.retain(|entry| is_wanted(resource, entry));
+                entries.extend(restore_time(&image, resource));
                 result.configs = entries;
                 firsts.extend(likeness.map(|likeness| (likeness, results.len())));
             }
@@ -161,6 +162,24 @@ fn describe_resource(
         ResourceKind::Group if name.is_empty() => refuse("Group name must not be empty"),
         ResourceKind::Group => Ok(describe::group(settings, &overrides)),
     }
+}
+
+/// A topic's restore time, for a client that asks for it by its name, as a mirror does.
+fn restore_time(
+    image: &Image,
+    resource: &DescribeConfigsResource,
+) -> Option<DescribeConfigsResourceResult> {
+    /// The `ConfigSource` of a topic's own setting.
+    const OF_TOPIC: i8 = 1;
+    let mut keys = resource.configuration_keys.iter().flatten();
+    let name = keys.find(|key| *key == topic::MILLRACE_RESTORE_TIME_MS.name)?;
+    let (own, _) = likeness(image, resource)?;
+    Some(DescribeConfigsResourceResult {
+        name: name.clone(),
+        value: Some(own?.get(name)?.clone()),
+        config_source: OF_TOPIC,
+        ..Default::default()
+    })
 }
 
 fn respond(entry: Described, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {

@@ -125,8 +125,8 @@ impl Inventory {
             }
             (true, true) => "_schemas is copied; run `millrace schemas adopt` after its promotion",
             (true, false) => {
-                "_schemas is not selected, so a topic with schema ids needs --force; add it to \
-                 topics, or import the schemas here"
+                "_schemas is not selected, so a topic with schema ids needs --force; copy it \
+                 without a prefix, or import the schemas here"
             }
             (false, _) => "the source shows no topic _schemas, so no schemas are copied",
         };
