@@ -8,6 +8,7 @@ mod letters;
 mod mqtt;
 mod orders;
 mod read;
+mod registry;
 mod report;
 mod search;
 mod sources;
@@ -20,7 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use millrace_client::ClusterClient;
-use millrace_client::admin::pages::name_of;
+use millrace_client::admin::pages::{has_user_records, name_of};
+use millrace_client::schemas::SchemaCache;
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
@@ -126,7 +128,11 @@ async fn erase(
     wait: Duration,
 ) -> Result<(), Failure> {
     let output = args.output;
-    let mut sources = Box::pin(Sources::search(cluster, args, topics, keys)).await?;
+    let schemas = match topics.first().filter(|_| keys.has_text()) {
+        Some(topic) => Box::pin(registry::schemas(cluster, topic)).await?,
+        None => SchemaCache::default(),
+    };
+    let mut sources = Box::pin(Sources::search(cluster, &schemas, args, topics, keys)).await?;
     let mut letters = Box::pin(DeadLetters::of(cluster, topics)).await?;
     Box::pin(letters.search(&mut sources.judges)).await;
     report::print(keys, &sources, &letters, output);
@@ -200,7 +206,8 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
         for topic in page.iter().filter(|topic| filter.matches(name_of(topic))) {
             let name = name_of(topic).to_owned();
             let is_registry = name == SCHEMAS && is_adopted(cluster).await.unwrap_or(false);
-            if topic.is_internal || is_registry { internal = Some(name) } else { names.push(name) }
+            let is_closed = is_registry || !has_user_records(&name, topic.is_internal);
+            if is_closed { internal = Some(name) } else { names.push(name) }
         }
     }
     match internal {
