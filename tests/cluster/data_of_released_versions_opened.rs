@@ -240,12 +240,17 @@ fn write(archive: &Path) {
         }
         cluster.stop(1);
     }
+    pack(archive, &cluster, &expected, beside.path());
+}
+
+/// Packs the data directory of the stopped node. `beside` has its store and its key, if the sample has a tier.
+fn pack(archive: &Path, cluster: &Cluster, expected: &str, beside: &Path) {
     let folder = cluster.node(1).data().parent().expect("it is below the node's").to_owned();
     fs::write(folder.join("expected"), expected).expect("the folder is ours");
     let mut pack = Command::new("tar");
     pack.arg("-czf").arg(archive).arg("-C").arg(&folder).args(["data", "expected"]);
-    if sample.has_tier() {
-        pack.arg("-C").arg(beside.path()).args(tiered::FILES);
+    if Sample::of(archive).has_tier() {
+        pack.arg("-C").arg(beside).args(tiered::FILES);
     }
     assert!(output_within(pack, MINUTE).status.success(), "cannot write {}", archive.display());
 }

@@ -120,27 +120,14 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
     if args.report_to_launcher {
         daemon::report_start();
     }
-    let ends = async {
-        systemd::notify("STATUS=waiting for a majority of the controllers");
-        if becomes_ready(&broker).await {
-            announce(node, is_broker);
-            systemd::notify("STATUS=serving clients; replicas are catching up");
-            tokio::select! {
-                biased;
-                _ = broker.wait() => {}
-                () = broker.caught_up() => systemd::notify("READY=1\nSTATUS=serving clients"),
-            }
-        }
-        broker.wait().await
-    };
     let failed = tokio::select! {
         biased;
         _ = interrupted.recv() => None,
         _ = terminated.recv() => None,
-        error = ends => Some(error),
+        error = run_until_failure(&broker, node, is_broker) => Some(error),
     };
     if let Some(error) = failed {
-        return Err(Failure::new(error.to_string()));
+        return Err(Failure::new(error));
     }
     tracing::info!("stopping");
     systemd::notify("STOPPING=1\nSTATUS=stopping");
@@ -157,6 +144,21 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
         }
     }
     directories.complete(&*disk)
+}
+
+/// Tells the operator and systemd how far the node has started, and returns the reason if the node fails.
+async fn run_until_failure(broker: &Broker, node: BrokerId, is_broker: bool) -> String {
+    systemd::notify("STATUS=waiting for a majority of the controllers");
+    if becomes_ready(broker).await {
+        announce(node, is_broker);
+        systemd::notify("STATUS=serving clients; replicas are catching up");
+        tokio::select! {
+            biased;
+            _ = broker.wait() => {}
+            () = broker.caught_up() => systemd::notify("READY=1\nSTATUS=serving clients"),
+        }
+    }
+    broker.wait().await.to_string()
 }
 
 /// Waits until the node serves clients or has failed, and meanwhile logs what it waits for.

@@ -338,7 +338,9 @@ async fn schema_answer(
             by_id(registry, "", *id).await
         }
         SchemaChoice::IdOfRecord(id) => by_id(registry, subject, *id).await,
-        SchemaChoice::Version(version) => own_version(registry, subject, &version.to_string()).await,
+        SchemaChoice::Version(version) => {
+            own_version(registry, subject, &version.to_string()).await
+        }
         SchemaChoice::AnyVersion(version) => {
             own_version(registry, subject, &format!("{version}?deleted=true")).await
         }
@@ -382,11 +384,7 @@ async fn own_version(
     }
 }
 
-async fn by_id(
-    registry: Asked<'_>,
-    subject: &str,
-    id: SchemaId,
-) -> Result<Bytes, SchemaFailure> {
+async fn by_id(registry: Asked<'_>, subject: &str, id: SchemaId) -> Result<Bytes, SchemaFailure> {
     if let SchemaId::Guid(_) = id {
         return ask(registry, "GET", &format!("/schemas/guids/{id}"), "").await;
     }

@@ -41,7 +41,9 @@ impl Inventory {
         let mut pages = client.topic_pages("");
         while let Some(page) = pages.next_page().await? {
             let mut ids = BTreeMap::new();
-            for topic in page.iter().filter(|topic| has_user_records(name_of(topic), topic.is_internal)) {
+            for topic in
+                page.iter().filter(|topic| has_user_records(name_of(topic), topic.is_internal))
+            {
                 if let Some(mirror) = name_of(topic).strip_prefix(TOPIC_PREFIX) {
                     inventory.mirrored.entry(mirror.to_owned()).or_default();
                 } else if may_see_settings(topic.topic_authorized_operations) {
