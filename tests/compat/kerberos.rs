@@ -58,7 +58,7 @@ fn nodes_and_clients(bench: &mut Bench) {
     }
 }
 
-/// A mirror logs in at its source by a keytab, and says that its copy has one replica.
+/// A mirror logs in at its source by a keytab. Its file asks for one replica, so one broker is enough.
 fn mirror_copies(realm: &Realm, broker: &str, binary: &OsStr) {
     let target = Cluster::start(&Options::three().nodes(1));
     let file = realm.path("old.properties");
@@ -71,7 +71,7 @@ fn mirror_copies(realm: &Realm, broker: &str, binary: &OsStr) {
         .with("replication.factor", "1")
         .write(file.as_ref());
     let checked = realm.run(binary, &["mirror", "check", &file]);
-    assert!(checked.contains("tickets with 1 instead of 2"), "{checked}");
+    assert!(checked.contains("The mirror copies 1 topic(s)"), "{checked}");
     let run = realm.command(binary, &["mirror", "run", &file]);
     let _mirror = Process::start(run, realm.path("mirror-log").as_ref());
     realm.run(binary, &["mirror", "wait", &file, "--timeout-ms", "60000"]);
