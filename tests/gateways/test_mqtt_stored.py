@@ -1,5 +1,5 @@
 """What the gateway acknowledges is stored: rejected messages, and the copies of retained ones."""
-import signal, subprocess
+import shutil, signal, subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -215,3 +215,52 @@ def test_a_topic_that_is_created_again_gets_new_copies_at_the_first_attempt(brok
             device.retain(name, b"on")
         assert device.subscribe("home/#").message() == ("home/later", b"on")
     assert "cannot write the copy" not in Path(broker.folder, "output").read_text()
+
+
+def test_a_message_that_an_older_broker_has_replaced_is_not_served_after_finalizing(tmp_path: Path) -> None:
+    """A Kafka producer stands for the older broker, which writes no copy either."""
+    port = free_port()
+    broker = Broker("millrace", f"{tmp_path}/1", {"millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{port}", "millrace.gateway.mqtt.routes": "home/#:home"})
+    shutil.rmtree(broker.data)
+    output_of(BINARY, "format", "-t", broker.cluster_id, "-c", broker.properties, "--release-version", "4.0")
+    start(broker)
+    broker.create("home", 1)
+    with closing(mqtt_wire.Device(port)) as device:
+        device.retain("home/door", b"open")
+        producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}"})
+        producer.produce("home", b"", b"home/door", headers={"mqtt.retain": b"true"})
+        assert producer.flush(30) == 0
+        command(broker, "features upgrade --feature millrace.records.version=11")
+        until("the broker knows the level", lambda: "FinalizedVersionLevel: 11" in command(broker, "features describe"))
+        device.retain("home/lamp", b"on")
+    broker.end()
+    start(broker)
+    with closing(mqtt_wire.Device(port)) as device:
+        assert device.subscribe("home/#").message() == ("home/lamp", b"on")
+    broker.end()
+
+
+def test_a_rejected_message_in_a_new_cluster_does_not_block_a_restore(tmp_path: Path) -> None:
+    def cluster_with(payload: bytes, port: int) -> Broker:
+        broker = Broker("millrace", str(tmp_path / payload.decode()), {
+            "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{port}", "millrace.gateway.mqtt.routes": "home/#:home"})
+        start(broker)
+        with closing(mqtt_wire.Device(port)) as device:
+            device.publish([("astray", payload)])
+        return broker
+
+    port = free_port()
+    lost, new = cluster_with(b"earlier", port), cluster_with(b"later", free_port())
+    lost.create("home", 1)
+    lost.set("home", "max.message.bytes", "2000")
+    with closing(mqtt_wire.Device(port)) as device:
+        device.publish([("home/large", b"x" * 3000)])
+    command(lost, "configs --alter --entity-type brokers --entity-default --add-config log.retention.ms=900000000")
+    command(lost, f"backup {tmp_path}/backup")
+    lost.end()
+    assert "Restored 2 topic(s)" in command(new, f"restore {tmp_path}/backup")
+    assert "Restored 0 topic(s)" in command(new, f"restore {tmp_path}/backup")
+    [saved] = [name for name in command(new, "topics --list").split() if name.startswith(f"{REJECTED}-")]
+    command(new, "erase --topic home --key home/large --yes")
+    assert [command(new, f"consume {name} --from-beginning --timeout-ms 2000") for name in (REJECTED, saved)] == ["later\n", "earlier\n"]
+    new.end()

@@ -7,6 +7,7 @@ mod layout;
 mod partition;
 mod permissions;
 mod positions;
+mod rejected;
 mod rename;
 mod retention;
 mod risks;
@@ -23,6 +24,7 @@ use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
 use millrace_command_support::share_support::DEAD_LETTER_TOPIC;
+use millrace_model::mqtt_topics::REJECTED;
 use millrace_model::{Timestamp, set_of};
 use serde_json::json;
 
@@ -105,7 +107,8 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("restore")?;
     // The checks of settings ask one of the brokers that this finds.
     cluster.refresh(Some(&[]), false).await?;
-    let renames = rename::with_retained_copies(&manifest, &args.rename);
+    let mut renames = rename::with_retained_copies(&manifest, &args.rename);
+    renames.extend(Box::pin(rejected::rename(args, cluster, archive, &manifest)).await?);
     rename::apply(&mut manifest, &renames)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output
@@ -293,7 +296,8 @@ async fn check_cluster(
              or use --skip acls",
         ));
     }
-    if let Some(other) = existing.iter().find(|name| !manifest.topics.contains_key(*name))
+    let is_foreign = |name: &&String| *name != REJECTED && !manifest.topics.contains_key(*name);
+    if let Some(other) = existing.iter().find(is_foreign)
         && let Some(setting) = settings::differing(cluster, manifest).await?.first()
     {
         return Err(Failure::new(format!(

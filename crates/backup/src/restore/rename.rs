@@ -11,8 +11,8 @@ use crate::manifest::Manifest;
 /// The name of a topic in the snapshot, and its name in the cluster.
 #[derive(Clone, Debug)]
 pub struct Rename {
-    old: String,
-    new: String,
+    pub(super) old: String,
+    pub(super) new: String,
 }
 
 impl Rename {

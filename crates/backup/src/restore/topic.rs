@@ -212,6 +212,20 @@ impl Target<'_> {
         Ok(!is_held)
     }
 
+    /// Whether a restore of this snapshot has begun the existing topic, or the topic has the snapshot's records.
+    pub async fn is_from_snapshot(&self) -> Result<bool, Failure> {
+        let (id, is_held) = Box::pin(self.examine()).await?;
+        if is_held {
+            return Ok(true);
+        }
+        for log in self.partitions(id) {
+            if Box::pin(log.position()).await? != Some(log.layout.end()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Tells the operator how the topic will differ from the snapshot.
     pub fn warn(&self) {
         let name = self.name;

@@ -33,7 +33,7 @@ const FEATURE: (&str, i16) = ("millrace.records.version", 11);
 pub enum Support {
     /// The broker is of another product, or of an older release.
     None,
-    /// Older brokers may still run, so some retained messages may lack a copy.
+    /// Older brokers may still run or return, and would not update a copy.
     Partial,
     Full,
 }
@@ -80,11 +80,13 @@ impl Copies {
     }
 
     /// What the cluster supports. A finalized level is never lowered, so `Full` is not asked again.
+    /// `Partial` is always asked again, because each message after the finalization needs its copy.
     pub async fn support(&self, client: &ClusterClient) -> Result<Support, ClientError> {
         let now = client.host().clock.now();
         let known = *self.support.lock();
         if let Some((support, asked_at)) = known
-            && (support == Support::Full || now < asked_at + SUPPORT_LIFETIME)
+            && (support == Support::Full
+                || (support == Support::None && now < asked_at + SUPPORT_LIFETIME))
         {
             return Ok(support);
         }

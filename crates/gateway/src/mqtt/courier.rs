@@ -273,7 +273,7 @@ impl Courier {
                     continue;
                 }
             };
-            if target.is_none() && support != Some(Support::None) {
+            if target.is_none() && matches!(support, Some(Support::Partial | Support::Full)) {
                 let found = self.gateway.copies.target(&session.client, topic).await;
                 target = Some(
                     found.inspect_err(|error| note_missing_copy(topic, error)).unwrap_or_default(),
@@ -283,7 +283,10 @@ impl Courier {
                 self.report(serial, without_copy);
                 continue;
             };
-            let record = message.record(&self.caller.principal, &self.client_id);
+            let mut record = message.record(&self.caller.principal, &self.client_id);
+            // An older broker would leave a copy outdated. The tombstone is for a finalization that the asked
+            // broker has not seen yet (MQTT-9).
+            record.value.take_if(|_| support == Some(Support::Partial));
             let outcomes = self.outcomes.clone();
             let name = copies.clone();
             let done = move |result: SendResult| {

@@ -64,7 +64,7 @@ pub const MAX_WILL_DELAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The rate at which a gateway stores rejected messages. No quota covers them, and retention must keep up.
 pub const REJECTED_BYTES_PER_SECOND: usize = 4 << 20;
-/// A gateway asks this often whether the cluster has copies of retained messages, until it has.
+/// A gateway asks this often whether brokers that know no copies of retained messages were replaced.
 pub const SUPPORT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A topic that has not taken a message for this long no longer holds back the answers for other topics.

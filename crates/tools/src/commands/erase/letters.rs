@@ -59,7 +59,7 @@ impl<'a> DeadLetters<'a> {
                 }
             }
         }
-        if let Some(name) = super::mqtt::rejected_topic(cluster, sources).await? {
+        for name in super::mqtt::rejected_topics(cluster, sources).await? {
             let search = Search::new(&name, true);
             topics.push(Letters { search, is_former: false, failure: None });
         }

@@ -18,13 +18,19 @@ pub async fn with_retained_copies(
     Ok(topics)
 }
 
-/// The topic of rejected messages, which are dead letters, unless it is missing or among the `sources`.
-pub async fn rejected_topic(
+/// The topics of rejected messages, which are dead letters, unless they are among the `sources`. A restore may
+/// have added `-` and the time of its snapshot to the name.
+pub async fn rejected_topics(
     cluster: &ClusterClient,
     sources: &[String],
-) -> Result<Option<String>, ClientError> {
-    let mut names = names_from(cluster, REJECTED).await?.into_iter();
-    Ok(names.find(|name| name == REJECTED && !sources.contains(name)))
+) -> Result<Vec<String>, ClientError> {
+    let is_restored = |name: &str| {
+        name.rsplit_once('-')
+            .is_some_and(|(stem, time)| stem == REJECTED && time.parse::<i64>().is_ok())
+    };
+    let mut names = names_from(cluster, REJECTED).await?;
+    names.retain(|name| (name == REJECTED || is_restored(name)) && !sources.contains(name));
+    Ok(names)
 }
 
 async fn names_from(cluster: &ClusterClient, prefix: &str) -> Result<Vec<String>, ClientError> {
