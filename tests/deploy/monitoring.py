@@ -74,7 +74,7 @@ class Rig:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.prometheus = f"{HOST}:{free_port()}"
-        names = ("PLAINTEXT", "SSL", "CONTROLLER", "http")
+        names = ("PLAINTEXT", "SSL", "CONTROLLER", "http", "mqtt")
         self.nodes = {node: {name: f"{HOST}:{free_port()}" for name in names} for node in (1, 2, 3)}
         self.start_prometheus()
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-days", "90",
@@ -124,7 +124,7 @@ class Rig:
             "default.replication.factor": 3, "min.insync.replicas": 2, "offsets.topic.replication.factor": 3,
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
             "remote.log.storage.system.enable": "true", "millrace.remote.url": f"file://{self.folder}/store",
-            "remote.log.manager.task.interval.ms": 200,
+            "remote.log.manager.task.interval.ms": 200, "millrace.gateway.mqtt.listener": f"mqtt://{at['mqtt']}",
             "share.coordinator.state.topic.num.partitions": 1, "broker.session.timeout.ms": 3000})
         broker.start()
         return broker
