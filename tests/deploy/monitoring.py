@@ -125,6 +125,7 @@ class Rig:
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
             "remote.log.storage.system.enable": "true", "millrace.remote.url": f"file://{self.folder}/store",
             "remote.log.manager.task.interval.ms": 200, "millrace.gateway.mqtt.listener": f"mqtt://{at['mqtt']}",
+            "millrace.gateway.mqtt.routes": "#:orders",
             "share.coordinator.state.topic.num.partitions": 1, "broker.session.timeout.ms": 3000})
         broker.start()
         return broker
