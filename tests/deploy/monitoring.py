@@ -74,7 +74,7 @@ class Rig:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.prometheus = f"{HOST}:{free_port()}"
-        names = ("PLAINTEXT", "SSL", "CONTROLLER", "http", "mqtt")
+        names = ("PLAINTEXT", "SSL", "DEVICES", "CONTROLLER", "http", "mqtt")
         self.nodes = {node: {name: f"{HOST}:{free_port()}" for name in names} for node in (1, 2, 3)}
         self.start_prometheus()
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-days", "90",
@@ -113,11 +113,11 @@ class Rig:
 
     def start_broker(self, node: int) -> Broker:
         at = self.nodes[node]
-        listeners = f"PLAINTEXT://{at['PLAINTEXT']},SSL://{at['SSL']}"
+        listeners = f"PLAINTEXT://{at['PLAINTEXT']},SSL://{at['SSL']},DEVICES://{at['DEVICES']}"
         broker = Broker("millrace", f"{self.folder}/{node}", {
             "node.id": node, "advertised.listeners": listeners,
             "listeners": f"{listeners},CONTROLLER://{at['CONTROLLER']}",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL,DEVICES:PLAINTEXT",
             "controller.quorum.voters": ",".join(f"{n}@{of['CONTROLLER']}" for n, of in self.nodes.items()),
             "ssl.keystore.type": "PEM", "ssl.keystore.location": self.folder / "node.pem",
             "millrace.http.listener": at["http"], "millrace.http.token": TOKEN, "millrace.durability": "fsync",
@@ -125,7 +125,7 @@ class Rig:
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
             "remote.log.storage.system.enable": "true", "millrace.remote.url": f"file://{self.folder}/store",
             "remote.log.manager.task.interval.ms": 200, "millrace.gateway.mqtt.listener": f"mqtt://{at['mqtt']}",
-            "millrace.gateway.mqtt.routes": "#:orders",
+            "millrace.gateway.mqtt.routes": "#:orders", "millrace.gateway.broker.listener.name": "DEVICES",
             "share.coordinator.state.topic.num.partitions": 1, "broker.session.timeout.ms": 3000})
         broker.start()
         return broker
