@@ -103,7 +103,7 @@ impl<'a> Orders<'a> {
     }
 }
 
-/// How many of the topics with these numbers of `partitions` fit into one order of so many `keys`; at least one.
+/// How many topics fit into one order, given the number of `partitions` of each and of `keys`; at least one.
 fn topics_of_one_order(partitions: impl Iterator<Item = usize>, keys: usize) -> usize {
     let mut total = 0;
     let fitting =
