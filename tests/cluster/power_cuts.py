@@ -1,13 +1,16 @@
 #!/usr/bin/env python3
 """Three brokers lose their power at once, on real file systems. No acknowledged record may be missing afterwards.
 
-    tests/run power-cuts        CUTS=5 for each of ext4, XFS and btrfs
+    tests/run power-cuts                    CUTS=5 for each of ext4, XFS and btrfs, without and with linked folders
+    CASES="xfs xfs-linked" tests/run power-cuts
 
-The brokers' file system is on a loop device, whose file is on a second one. A cut shuts that second file system down
-without a flush. So both the page cache and the "cache of the disk" are lost, as with a real disk.
+Each broker has its own file system, so that no broker's sync saves the data of another. In the linked cases, half of
+its partition folders are symbolic links to a second file system of its own.
+These file systems are on loop devices, whose files are on one outer file system. A cut shuts the outer one down without
+a flush. So all lose both the page cache and the "cache of the disk" at the same moment, as real disks do.
 On tmpfs and overlayfs the brokers are only killed, and must log no warning about their files.
 """
-import fcntl, os, random, re, signal, struct, tempfile, time
+import fcntl, itertools, os, random, re, shutil, signal, struct, tempfile, time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -19,24 +22,49 @@ from processes import DEADLINE, end_all, free_port, left, output_of, until
 from single_broker import BINARY, Broker
 
 CUTS = int(os.environ.get("CUTS", 5))
-SMALL_PARTITIONS = 24
+NODES = (1, 2, 3)
+PARTITIONS = {"many": 24, "few": 2}
 # EXT4_IOC_SHUTDOWN, and its flag that drops all unsynced data.
 SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 REPLAYED = "restored records from the journal"
-ABOUT_FILES = re.compile(r"(WARN|ERROR).*(journal|log directory|not as this broker left it|log is damaged)")
+ABOUT_FILES = re.compile(r"(WARN|ERROR).*(journal|log directory|not as this broker left it|log is damaged|partition with records is missing)")
 
 # A topic, a partition and an offset.
 Place = tuple[str, int, int]
+# The topic, the partition and the size of each record that the producer sends in one round.
+Round = list[tuple[str, int, int]]
+
+
+def small() -> int:
+    """The size of a batch for the journal."""
+    return random.randrange(50, 2000)
+
+
+def large() -> int:
+    """The size of a batch that followers write past the page cache."""
+    return random.randrange(30_000, 200_000)
+
+
+def small_on_many() -> Round:
+    return [("many", index, small()) for index in range(PARTITIONS["many"])] + [("few", random.randrange(PARTITIONS["few"]), large())]
+
+
+def large_on_many() -> Round:
+    return [("many", index, large()) for index in range(PARTITIONS["many"])]
+
+
+def both_on_many() -> Round:
+    return [("many", index, random.choice((small, large))()) for index in range(PARTITIONS["many"])]
 
 
 class Cluster:
-    """Brokers whose data is in `data`. Their properties and their output are not."""
+    """Brokers whose data is in `data`, in a folder for each node. Their properties and their output are not."""
 
     def __init__(self, folder: Path, data: Path) -> None:
-        ports = {node: (free_port(), free_port()) for node in (1, 2, 3)}
+        ports = {node: (free_port(), free_port()) for node in NODES}
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port, _ in ports.values())
         self.brokers = [Broker("millrace", f"{folder}/{node}", {
-            "node.id": node, "log.dirs": data / str(node), "millrace.durability": "fsync",
+            "node.id": node, "log.dirs": data / str(node) / "logs", "millrace.durability": "fsync",
             "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
             "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
             "controller.quorum.voters": ",".join(f"{other}@127.0.0.1:{both[1]}" for other, both in ports.items()),
@@ -45,8 +73,10 @@ class Cluster:
             "millrace.log.journal.bytes": 2 << 20, "replica.high.watermark.checkpoint.interval.ms": 300,
         }) for node, (port, controller) in ports.items()]
         self.acknowledged: dict[Place, bytes] = {}
+        self.loads = itertools.cycle((small_on_many, large_on_many, both_on_many))
+        self.data = data
         self.start()
-        for topic, partitions in (("small", SMALL_PARTITIONS), ("large", 2)):
+        for topic, partitions in PARTITIONS.items():
             self.command("topics", "--create", "--topic", topic, "--partitions", str(partitions))
 
     def command(self, verb: str, *options: str) -> str:
@@ -58,28 +88,54 @@ class Cluster:
             Path(broker.folder, "output").unlink(missing_ok=True)
             broker.start()
         until("all brokers serve", lambda: self.output().count("Kafka Server started") == len(self.brokers))
-        until("all replicas are in sync", lambda: not self.command("topics", "--describe", "--under-replicated-partitions").strip())
+        until("all replicas are in sync", self.is_in_sync)
+
+    def is_in_sync(self) -> bool:
+        """Fails early if a broker has lost files, because its partitions may never get a leader."""
+        self.check_output()
+        return not self.command("topics", "--describe", "--under-replicated-partitions").strip()
 
     def kill(self) -> None:
         for broker in self.brokers:
             broker.end(signal.SIGKILL)
 
+    def link_folders(self, second: Path) -> None:
+        """Stops the brokers, and moves every other partition folder below `second`, as an operator with a full disk does."""
+        producer = self.producer()
+        for topic, partitions in PARTITIONS.items():
+            for index in range(partitions):
+                producer.produce(topic, b"An empty partition has no folder.", b"first", index)
+        assert producer.flush(left()) == 0
+        folders = [Path(str(node), "logs", f"{topic}-{index}") for node in NODES for topic, count in PARTITIONS.items() for index in range(0, count, 2)]
+        until("all replicas have a folder", lambda: all((self.data / folder).exists() for folder in folders))
+        for broker in self.brokers:
+            broker.end(signal.SIGTERM)
+        for folder in folders:
+            shutil.move(self.data / folder, second / folder)
+            (self.data / folder).symlink_to(second / folder)
+        for top, node in itertools.product((self.data, second), NODES):
+            output_of("sync", "--file-system", top / str(node))
+        self.start()
+
     def output(self) -> str:
         return "".join(Path(broker.folder, "output").read_text(errors="replace") for broker in self.brokers)
 
-    def write_until(self, cut: Callable[[], None]) -> None:
-        """Writes small records to many partitions, and large ones that followers write past the page cache."""
+    def producer(self) -> Producer:
         def note(error: KafkaError | None, record: Message) -> None:
             if not error:
                 self.acknowledged[record.topic(), record.partition(), record.offset()] = record.key()
 
-        producer = Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0, "on_delivery": note})
-        wanted = len(self.acknowledged) + random.randrange(2000, 8000)
-        while left() and len(self.acknowledged) < wanted:
-            sizes = [("small", index, random.randrange(50, 2000)) for index in range(SMALL_PARTITIONS)]
-            for topic, index, size in [*sizes, ("large", random.randrange(2), random.randrange(30_000, 200_000))]:
+        return Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0, "on_delivery": note})
+
+    def write_until(self, cut: Callable[[], None]) -> None:
+        """Writes the next kind of load, and cuts while records are in flight."""
+        producer, load = self.producer(), next(self.loads)
+        bytes_left = random.randrange(20 << 20, 40 << 20)
+        while left() and bytes_left > 0:
+            for topic, index, size in load():
                 key = os.urandom(8)
                 producer.produce(topic, key * (size // 8), key, index)
+                bytes_left -= size
             while left() and len(producer) > 100:
                 producer.poll(0.001)
         cut()
@@ -113,7 +169,7 @@ class Cluster:
 
 @contextmanager
 def mounted(target: Path, *options: str | Path) -> Iterator[None]:
-    target.mkdir(exist_ok=True)
+    target.mkdir(parents=True, exist_ok=True)
     output_of("mount", *options, target)
     try:
         yield
@@ -134,26 +190,33 @@ def cut_power(folder: Path) -> None:
     os.close(descriptor)
 
 
-def with_power_cuts(kind: str, folder: Path) -> str:
-    disk, data = folder / "disk", folder / "data"
-    format_file(folder / "disk.img", 8192, "ext4")
+def with_power_cuts(kind: str, folder: Path, has_links: bool = False) -> str:
+    disk, data, second = folder / "disk", folder / "data", folder / "second"
+    images = {top / str(node): disk / f"{top.name}-{node}.img" for top in ([data, second] if has_links else [data]) for node in NODES}
+    format_file(folder / "disk.img", 2048 * (len(images) + 1), "ext4")
     cluster = None
     replays = 0
     for cuts in range(CUTS + 1):
         with ExitStack() as mounts:
             mounts.enter_context(mounted(disk, "-o", "loop", folder / "disk.img"))
             if not cluster:
-                format_file(disk / "data.img", 6144, kind)
-                os.sync()
-            mounts.enter_context(mounted(data, "-o", "loop", disk / "data.img"))
+                for image in images.values():
+                    format_file(image, 2048, kind)
+                output_of("sync", "--file-system", disk)
+            for target, image in images.items():
+                mounts.enter_context(mounted(target, "-o", "loop", image))
             if cluster:
                 cluster.start()
                 replays += cluster.output().count(REPLAYED)
                 cluster.check()
-            cluster = cluster or Cluster(folder, data)
+            else:
+                cluster = Cluster(folder, data)
+                if has_links:
+                    cluster.link_folders(second)
             if cuts < CUTS:
                 cluster.write_until(partial(cut_power, disk))
-    assert cluster and replays, "no cut has left a record in the journal only"
+    assert cluster
+    assert replays, "no cut has left a record in the journal only"
     return f"{len(cluster.acknowledged)} records in {CUTS} cuts; {replays} starts restored records from the journal"
 
 
@@ -169,12 +232,16 @@ def with_a_kill(kind: str, folder: Path) -> str:
 
 
 def main() -> None:
-    cases = {kind: with_power_cuts for kind in ("ext4", "xfs", "btrfs")} | {kind: with_a_kill for kind in ("tmpfs", "overlay")}
-    for kind, case in cases.items():
+    cases: dict[str, Callable[[Path], str]] = {}
+    for kind in ("ext4", "xfs", "btrfs"):
+        cases |= {kind: partial(with_power_cuts, kind), f"{kind}-linked": partial(with_power_cuts, kind, has_links=True)}
+    cases |= {kind: partial(with_a_kill, kind) for kind in ("tmpfs", "overlay")}
+    chosen = os.environ.get("CASES", "").split() or list(cases)
+    for name in chosen:
         DEADLINE[0] = time.time() + 60 * (CUTS + 1)
         with tempfile.TemporaryDirectory(prefix="millrace-power-") as folder:
-            print(f"test {kind} ... ok: {case(kind, Path(folder))}", flush=True)
-    print(f"test result: ok. {len(cases)} passed; 0 failed")
+            print(f"test {name} ... ok: {cases[name](Path(folder))}", flush=True)
+    print(f"test result: ok. {len(chosen)} passed; 0 failed")
 
 
 if __name__ == "__main__":
