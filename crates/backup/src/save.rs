@@ -19,6 +19,8 @@ use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
+use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use millrace_protocol::report::{question, read_losses};
 use serde_json::json;
 
 use crate::archive::{Archive, run_prefix};
@@ -96,7 +98,8 @@ pub struct BackupArgs {
 /// Runs the command to its end.
 ///
 /// # Errors
-/// If no snapshot was added, it lacks topics that the user may not describe, old ones could not be deleted, or a checked file is damaged.
+/// If no snapshot was added, it lacks topics that the user may not describe, the cluster reports lost records,
+/// old ones could not be deleted, or a checked file is damaged.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
     millrace_command_support::block_on(Box::pin(async {
         let archive = Archive::open(&args.place)?;
@@ -174,7 +177,38 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     if let Some(omission) = omission.filter(|_| !args.selection.names_topics()) {
         return Err(incomplete(snapshot, &omission));
     }
+    Box::pin(check_cluster_losses(cluster, snapshot, &manifest)).await?;
     prune(args, archive, &[snapshots, vec![snapshot]].concat(), &losses).await
+}
+
+/// Fails while brokers report losses in the saved or the internal topics. They tell only a user who may describe
+/// the cluster.
+async fn check_cluster_losses(
+    cluster: &ClusterClient,
+    snapshot: u32,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
+    let request =
+        DescribeClusterRequest { unknown_tagged_fields: question(), ..Default::default() };
+    let mut losses = Vec::new();
+    for broker in cluster.nodes().iter().map(|node| node.id) {
+        match cluster.call_node(broker, &request).await {
+            Ok(response) => losses.extend(read_losses(&response.unknown_tagged_fields)),
+            Err(error) if error.is_temporary() => {
+                eprintln!("Note: cannot ask broker {broker} about lost records: {error}.");
+            }
+            // Kafka before 2.8 lacks the request.
+            Err(_) => {}
+        }
+    }
+    losses.retain(|loss| manifest.topics.contains_key(&loss.topic) || loss.topic.starts_with("__"));
+    let Some(first) = losses.first() else { return Ok(()) };
+    let more = if losses.len() > 1 { " and others" } else { "" };
+    Err(Failure::new(format!(
+        "snapshot {snapshot} is saved, but the cluster has lost committed records ({first}{more}), \
+         so no old snapshot was deleted. `millrace doctor` lists the losses, and prints the command \
+         that acknowledges them"
+    )))
 }
 
 /// Applies `--keep` to the `snapshots`, of which this run has added the last.

@@ -78,6 +78,8 @@ pub struct PartitionNote {
     pub source_epoch: Option<(i32, i64)>,
     /// How many offsets the source deleted before they were copied.
     pub skipped: i64,
+    /// The source has lost committed records before this offset.
+    pub source_loss: Option<i64>,
     /// The mirror has all that the source had at this time. At first, when the copy began.
     pub caught_up_ms: i64,
     /// When a process first wrote the note. The lag counts from then until the source has answered.
@@ -113,6 +115,8 @@ pub struct TopicStatus {
     pub lag_ms: i64,
     /// How many offsets the source deleted before they were copied.
     pub skipped: i64,
+    /// The partitions that have lost committed records at the source, each with an offset after the loss.
+    pub source_losses: Vec<(String, i64)>,
     /// When the source last received a record, if a process has seen that.
     pub last_record_ms: Option<i64>,
 }
@@ -285,6 +289,7 @@ impl Notes {
                 };
             }
             status.is_stale |= note.is_stale;
+            status.source_losses.extend(note.source_loss.map(|offset| (index.to_string(), offset)));
             status.lag_records = status.lag_records.saturating_add(note.lag_records());
             status.lag_ms = status.lag_ms.max(note.lag_ms(now));
             let grew_ms = (note.source_grew_ms > 0).then_some(note.source_grew_ms);

@@ -7,12 +7,12 @@ pub(crate) mod image_cache;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::{Budget, Host, Tasks};
 use millrace_metadata::{Broker, Image, Listener};
-use millrace_model::{BrokerId, ImageVersion, Incarnation};
+use millrace_model::{BrokerId, ImageVersion, Incarnation, Timestamp};
 use millrace_partition::Partitions;
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
@@ -144,6 +144,12 @@ impl Node {
     /// The current settings: those that the node was started with, and dynamic changes.
     pub fn config(&self) -> Arc<Config> {
         self.config.borrow().clone()
+    }
+
+    /// When the newest loss of records was found that an operator has acknowledged for this broker.
+    pub fn acknowledged_loss(&self) -> Timestamp {
+        let settings = self.config().settings.at_image(&self.image(), Some(self.id));
+        Timestamp(settings.get(broker::MILLRACE_ACKNOWLEDGED_LOSS))
     }
 
     /// The session with the controller; `None` until a broker begins to register.

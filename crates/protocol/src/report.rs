@@ -4,6 +4,8 @@
 //! tag. So stock clients never get one, and a broker without reports answers as usual. Every struct
 //! ends with tagged fields, where later versions can add to it.
 
+use std::fmt;
+
 use crate::{DecodeError, EncodeError, ReadWire, Reader, TaggedFields, WriteWire, Writer};
 
 /// The tag of a report. It is far above the tags of Kafka, which count from 0.
@@ -23,6 +25,9 @@ const KEYS_TAG: u32 = 10_020;
 
 /// The tag of the [`SetAsideReport`] beside a [`NodeReport`]. Only a broker with such folders sends it.
 const SET_ASIDE_TAG: u32 = 10_050;
+
+/// The tag of the [`LossReport`]s beside a [`NodeReport`]. Only a broker that knows of a loss sends it.
+const LOSSES_TAG: u32 = 10_055;
 
 /// The tag of the [`OpenErasureReport`]s beside a [`NodeReport`]. Only a node that knows an open erasure sends it.
 const ERASURES_TAG: u32 = 10_060;
@@ -150,6 +155,24 @@ reports! {
         expires_ms: i64,
     }
 
+    /// Committed records that are lost. No operator has acknowledged that yet.
+    LossReport {
+        /// When the broker found the loss, in milliseconds since 1970.
+        found_ms: i64,
+        /// The topic of the records.
+        topic: String,
+        /// The partition of the records.
+        partition: i32,
+        /// The first offset.
+        from: i64,
+        /// The offset after the last record that is known to be lost.
+        to: i64,
+        /// `missing`, `missing-after-crash` or `dropped`.
+        cause: String,
+        /// The number of earlier losses that the broker has only counted.
+        unlisted: u32,
+    }
+
     /// The certificate that expires first, of a listener's chain and its trusted authority.
     CertificateReport {
         /// The name of the listener.
@@ -271,6 +294,21 @@ impl TierProblemReport {
     }
 }
 
+impl fmt::Display for LossReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LossReport { topic, partition, from, to, .. } = self;
+        if from >= to {
+            return write!(f, "any records of {topic}-{partition} from offset {from} on");
+        }
+        write!(f, "offsets {from} to {} of {topic}-{partition}", to - 1)?;
+        if self.cause == "missing-after-crash" {
+            write!(f, ", and perhaps later ones")
+        } else {
+            Ok(())
+        }
+    }
+}
+
 impl Omissions {
     /// The tagged fields of a request that asks what its answer lacks.
     pub fn question() -> TaggedFields {
@@ -339,6 +377,13 @@ pub fn add_keys(fields: &mut TaggedFields, keys: &KeysReport) {
     push(fields, KEYS_TAG, keys);
 }
 
+/// Adds the losses, oldest first, to the tagged fields that hold a [`NodeReport`].
+pub fn add_losses(fields: &mut TaggedFields, losses: Vec<LossReport>) {
+    if !losses.is_empty() {
+        push(fields, LOSSES_TAG, &losses);
+    }
+}
+
 /// Adds the open erasures to the tagged fields that hold a [`NodeReport`].
 pub fn add_erasures(fields: &mut TaggedFields, open: Vec<OpenErasureReport>) {
     if !open.is_empty() {
@@ -381,6 +426,11 @@ pub fn read_tier(fields: &TaggedFields) -> Option<TierReport> {
 /// The report of the master keys in the tagged fields of a response, if it is there and well-formed.
 pub fn read_keys(fields: &TaggedFields) -> Option<KeysReport> {
     read_tag(fields, KEYS_TAG)
+}
+
+/// The losses in the tagged fields of a response, oldest first; none if the report is missing.
+pub fn read_losses(fields: &TaggedFields) -> Vec<LossReport> {
+    read_tag(fields, LOSSES_TAG).unwrap_or_default()
 }
 
 /// The open erasures in the tagged fields of a response; none if the report is missing.

@@ -24,6 +24,7 @@ use crate::files::Folder;
 use crate::journal::Journal;
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
+use crate::losses::Losses;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
@@ -205,6 +206,7 @@ pub(crate) struct Directory {
     pub(crate) trash: Mutex<Trash>,
     /// The folders that are set aside.
     pub(crate) strays: Strays,
+    pub(crate) losses: Losses,
 }
 
 impl Directory {

@@ -43,6 +43,20 @@ impl Epochs {
         }
     }
 
+    /// Begins `epoch` at `start`, if it fits between the known epochs. It is the epoch of records that were lost
+    /// and are back.
+    pub(crate) fn insert(&mut self, epoch: LeaderEpoch, start: Offset) {
+        let place = self.entries.partition_point(|(_, first)| *first <= start);
+        let follows =
+            self.entries[..place].last().is_none_or(|last| last.0 < epoch && last.1 < start);
+        match self.entries.get_mut(place) {
+            _ if !follows || epoch < LeaderEpoch(0) => {}
+            Some((next, first)) if *next == epoch => *first = start,
+            Some((next, _)) if *next < epoch => {}
+            _ => self.entries.insert(place, (epoch, start)),
+        }
+    }
+
     /// The largest epoch that is not above `epoch`, and its end: the start of the next epoch, or
     /// `log_end` for the newest (KIP-279). `None` if the log has none.
     pub(crate) fn end_offset_for(

@@ -29,7 +29,7 @@
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk
 //!   is not a failure: its writes wait until there is space.
 //! - A closed segment ends where the next one begins, also after compaction. Any other gap between
-//!   segments is damage.
+//!   segments is damage, until it is accepted as a [`Loss`].
 //! - No reader gets a batch that is known to be damaged, and followers get no batch without a check
 //!   of its checksum.
 //! - The last stable offset and the aborted transactions follow from the batches and the high
@@ -63,6 +63,7 @@ pub mod legacy;
 mod log;
 mod log_identity;
 mod log_loader;
+mod losses;
 mod manifest;
 mod meta;
 mod names;
@@ -102,6 +103,7 @@ pub use keys::detached::{KeyIndexBuilder, batches_by_index};
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};
 pub use log::{Appended, Bounds, History, LocalSegment, Log, TimestampLookup};
 pub use log::{LogSearch, look_up};
+pub use losses::{Loss, LossCause};
 pub use meta::MetaProperties;
 pub use producers::{
     Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch,

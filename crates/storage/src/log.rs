@@ -12,6 +12,7 @@ mod foreign;
 pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
+mod lost_records;
 mod manifest;
 pub(crate) mod offset_check;
 mod recompress;
@@ -340,8 +341,8 @@ impl Log {
         self.state().missing_records_end
     }
 
-    /// Accepts the loss of the records before [`Log::missing_records_end`]: no other replica has
-    /// them, or no replica needs them from this log.
+    /// Forgets that the log lacks the records before [`Log::missing_records_end`], since it is about to
+    /// follow a leader. A leader calls [`Log::skip_lost_records`] instead.
     pub fn accept_missing_records(&self) {
         let mut state = self.state();
         state.missing_records_end = None;

@@ -12,6 +12,7 @@ mod survey;
 mod tidy;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
@@ -24,6 +25,7 @@ use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::Folder;
 use crate::legacy;
 use crate::log::LogState;
+use crate::losses::{Loss, LossCause};
 use crate::manifest::file::ManifestFile;
 use crate::manifest::{Growth, LogFacts, Manifest};
 use crate::names::{self, ACCEPT_LOSS, FileKind, LogName};
@@ -110,7 +112,7 @@ pub(crate) fn open(
     let imported = imported.map(|known| loader.describe_files(known)).transpose()?;
     let is_imported = imported.is_some();
     let mut judged = loader.judge(imported.or_else(|| file.stored().cloned()))?;
-    let has_orders = loader.follow_orders(&mut judged);
+    let has_orders = loader.accept_gaps(&mut judged)?;
     let cut_bytes = loader.tidy(&mut judged)?;
 
     let verdict = judged.verdict;
@@ -123,7 +125,7 @@ pub(crate) fn open(
     let (mut state, suspects) = loader.state_of(judged)?;
     state.must_announce =
         must_announce || scanned > 0 || state.active().entry.growth != Growth::Open;
-    if has_orders || is_imported {
+    if (has_orders && !state.is_loss_accepted) || is_imported {
         loader.store_manifest(&mut file, &mut state)?;
     }
     if file.stored().is_some() {
@@ -141,7 +143,9 @@ impl LogLoader<'_> {
         let row_start = row.map_or(Offset::ZERO, |row| row.log_start);
         let surveyed = manifest.map(|mut manifest| {
             manifest.facts.start = manifest.facts.start.max(row_start);
-            self.survey(&manifest, self.params.clean).map(|survey| (manifest, survey))
+            let mut survey = self.survey(&manifest, self.params.clean)?;
+            self.look_beyond_end(&mut survey, &manifest)?;
+            Ok::<_, StorageError>((manifest, survey))
         });
         let surveyed = surveyed.transpose()?;
         let log = surveyed.as_ref().map(|(manifest, survey)| (manifest, survey.findings()));
@@ -174,29 +178,36 @@ impl LogLoader<'_> {
         Ok(Judged { manifest, survey, verdict, former_end })
     }
 
-    /// Follows the files by which an operator accepts a loss. Returns whether there are any.
-    fn follow_orders(&mut self, judged: &mut Judged) -> bool {
+    /// Accepts the gaps between segments that an operator's files name. Returns whether there are such files.
+    fn accept_gaps(&self, judged: &mut Judged) -> Result<bool, StorageError> {
         let accepts_all = self.names.contains(ACCEPT_LOSS);
-        let Survey { segments, suspects, end, .. } = &mut judged.survey;
+        let Survey { segments, suspects, .. } = &mut judged.survey;
         let next_bases = Vec::from_iter(segments.iter().skip(1).map(|next| next.base));
         for (segment, next) in segments.iter_mut().zip(next_bases) {
             let from = segment.batches.end;
             let is_accepted = accepts_all || self.names.contains(&names::accepted_gap(from));
             if from < next && !segment.entry.ends_early && is_accepted {
                 tracing::warn!(path = %self.folder.path.display(), %from, to = %next, "accepting that these offsets are lost, as an operator has requested");
+                self.note_loss(from..next)?;
                 segment.entry.ends_early = true;
                 suspects.retain(|base| *base != segment.base);
                 // Another replica may still have the records.
                 judged.manifest.facts.doubt(segment.base);
             }
         }
-        if accepts_all && judged.former_end > *end {
-            tracing::warn!(path = %self.folder.path.display(), %end, former_end = %judged.former_end, "accepting that records are lost at the end of this log, because its directory contains the file {ACCEPT_LOSS}; their offsets are used again");
+        Ok(self.names.iter().any(|name| names::is_order(name)))
+    }
+
+    fn note_loss(&self, offsets: Range<Offset>) -> Result<(), StorageError> {
+        let directory = &self.params.directory;
+        let found = directory.context.host.clock.wall();
+        let topic = self.name.0.clone();
+        let cause = LossCause::Missing;
+        match directory.losses.add(Loss { found, id: self.id, topic, offsets, cause, unlisted: 0 })
+        {
+            Err(StorageError::NoSpace) => Ok(()),
+            added => added,
         }
-        if accepts_all {
-            judged.former_end = Offset::ZERO;
-        }
-        self.names.iter().any(|name| names::is_order(name))
     }
 
     /// The state of a log whose folder is tidy, and the bases of the segments that must be verified.
@@ -222,8 +233,19 @@ impl LogLoader<'_> {
         let has_other_record = self.row.as_ref().is_some_and(is_other);
         let committed = self.row.as_ref().filter(|_| !has_other_record);
         state.high_watermark = committed.map_or(start, |row| row.high_watermark.clamp(start, end));
-        let lacks_records = end < former_end || (has_other_record && former_end > Offset::ZERO);
+        state.may_lack_more =
+            !self.params.clean || self.params.directory.losses.has_outdated_rows();
+        // The row shows no records after the log start, but a folder without files may have had newer ones.
+        let may_lack_all = state.may_lack_more
+            && verdict == Verdict::Foreign(Foreign::NoManifest)
+            && self.bases().is_empty();
+        let lacks_records =
+            end < former_end || ((has_other_record || may_lack_all) && former_end > Offset::ZERO);
         state.missing_records_end = lacks_records.then_some(former_end);
+        state.is_loss_accepted = lacks_records && self.names.contains(ACCEPT_LOSS);
+        let ends_with_gap = matches!(&state.segments[..], [.., before, last] if before.entry.ends_early && last.size == 0);
+        state.lacks_loss_marker = ends_with_gap
+            && self.params.directory.losses.list().iter().any(|loss| loss.id == self.id);
         suspects.extend(self.read_producers(&mut state, &scanned, &transactional)?);
         suspects.sort_unstable();
         suspects.dedup();
@@ -255,6 +277,10 @@ impl LogLoader<'_> {
         let wanted = state.manifest(self.id, directory.context.options.runs.current);
         let stored = file.rewrite(self.folder, wanted).and_then(|()| {
             state.keeps_evidence = false;
+            if state.is_loss_accepted {
+                // The row and the file stay until the log continues above its former end.
+                return Ok(());
+            }
             if self.names.contains(ACCEPT_LOSS) && self.row.is_some() {
                 directory.table.lock().lower(self.id, state.log_end, LeaderEpoch::NONE);
                 directory.flush_table()?;

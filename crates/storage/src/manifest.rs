@@ -104,6 +104,8 @@ pub(crate) struct Known {
     pub(crate) described_end: Offset,
     /// The batches before this offset were synced, so no crash explains a fault there.
     pub(crate) durable_end: Offset,
+    /// The manifest is older than the segments after this base, so no crash explains a gap before them.
+    pub(crate) last_listed: Offset,
     /// Whether these offsets between two segments are missing by right.
     pub(crate) is_accepted_gap: Box<dyn Fn(Range<Offset>) -> bool>,
 }
@@ -130,6 +132,17 @@ impl Manifest {
     pub(crate) fn segments_from(&self, start: Offset) -> &[(Offset, SegmentEntry)] {
         let after = self.segments.partition_point(|(base, _)| *base <= start);
         &self.segments[after.saturating_sub(1)..]
+    }
+
+    /// The base of the last segment.
+    pub(crate) fn last_base(&self) -> Offset {
+        self.segments.last().map_or(Offset::ZERO, |(base, _)| *base)
+    }
+
+    /// The offsets that are missing between two segments by right.
+    pub(crate) fn accepted_gaps(&self) -> Vec<Range<Offset>> {
+        let pairs = self.segments.windows(2).filter(|pair| pair[0].1.ends_early);
+        pairs.map(|pair| pair[0].1.newest().batches.end..pair[1].0).collect()
     }
 
     /// Whether the log has a batch, even a deleted one.

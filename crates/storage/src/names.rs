@@ -21,8 +21,10 @@ pub(crate) const NEW_REPLICA_TABLE: &str = "millrace.replicas.tmp";
 /// The two files of the journal. A clean shutdown removes them.
 pub(crate) const JOURNAL_FILES: [&str; 2] = ["millrace.journal.0", "millrace.journal.1"];
 /// An operator makes this file in the directory of a partition, to accept that records are missing.
-/// Opening the log removes it.
+/// The broker removes it when it has followed it.
 pub(crate) const ACCEPT_LOSS: &str = "accept-loss";
+/// The known losses of committed records.
+pub(crate) const LOSSES: &str = "millrace.losses";
 /// The identity of a log directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 /// In the directory of a tiered partition: a copy of the producer snapshot at the local start.

@@ -337,6 +337,10 @@ impl ProducerStates {
             return None;
         }
         let aborted = self.note_producer(header, marker, appended_at);
+        // The producers' last batches may be lost, so their next sequences are not known.
+        if restored::lost_part(header) == Some(restored::LostPart::End) {
+            self.retain(|producer| producer.transaction_start.is_some());
+        }
         // A mirror or a restore has copied this transaction, so its producer never writes here.
         if header.is_control() && header.producer_id.get() >= restored::FIRST_PRODUCER_ID {
             self.bytes -= self.by_id.remove(&header.producer_id).map_or(0, |ended| ended.bytes());

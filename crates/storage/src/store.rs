@@ -3,6 +3,7 @@
 mod awaiting_space;
 pub(crate) mod dormant;
 mod erasing;
+mod losses;
 mod maintenance;
 mod making;
 mod matching;

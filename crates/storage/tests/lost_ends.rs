@@ -1,10 +1,12 @@
 //! Logs that have lost their end or their folder are given up, or an operator accepts the loss.
 
+use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::disk::{OpenMode, replace_file};
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_storage::OpenFailure;
 
 use crate::dormant::{A_WHILE, Machine, for_all, id};
@@ -56,6 +58,72 @@ async fn is_damaged(machine: &Machine, index: i32) -> bool {
     }
 }
 
+fn lost(machine: &Machine) -> Vec<Range<Offset>> {
+    machine.store.losses(None).into_iter().map(|loss| loss.offsets).collect()
+}
+
+/// Does what replication does for the only replica of partition 0. Returns the end of the log.
+async fn go_on(machine: &Machine) -> Offset {
+    if machine.wake(0).await.is_err() {
+        assert!(machine.store.replace_missing_folder(id(0)).await.unwrap());
+    }
+    let log = machine.wake(0).await.unwrap();
+    if log.has_records_to_skip() {
+        log.skip_lost_records(LeaderEpoch(9)).await.unwrap();
+    }
+    log.accept_unproven();
+    log.bounds().log_end
+}
+
+#[test]
+fn the_only_replica_continues_above_its_loss_wherever_the_power_fails() {
+    for loss in [Loss::Folder, Loss::LastBatch] {
+        for (micros, is_dormant) in (0..40).map(|step| (step * step * 20, step % 2 == 0)) {
+            simulate(async move {
+                let case = format!("{loss:?} after {micros} microseconds");
+                let machine = Machine::new().await;
+                machine.write(0, 2).await;
+                if is_dormant {
+                    machine.write_and_sleep(0, 0).await;
+                }
+                let machine = machine.restart(|machine| loss.inflict(machine, 0)).await;
+                let _ = tokio::time::timeout(Duration::from_micros(micros), go_on(&machine)).await;
+                let machine = machine.crash().await;
+                assert!(go_on(&machine).await > Offset(6), "{case}");
+                assert_eq!(lost(&machine)[0], loss.end_afterwards()..Offset(6), "{case}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_clean_stop_does_not_hide_the_crash_before_a_loss() {
+    for has_crashed in [false, true] {
+        simulate(async move {
+            let mut machine = Machine::new().await;
+            machine.write(0, 2).await;
+            tokio::time::sleep(A_WHILE).await;
+            if has_crashed {
+                Loss::Folder.inflict(&machine, 0);
+                machine.host.disk.open_directory(Path::new("/data")).unwrap().sync().unwrap();
+                machine = machine.crash().await.restart(|_| {}).await;
+            } else {
+                machine = machine.restart(|machine| Loss::Folder.inflict(machine, 0)).await;
+            }
+            let margin = if has_crashed { 1_000_000_000 } else { 0 };
+            assert_eq!(go_on(&machine).await, Offset(7 + margin));
+
+            // Only the exact time acknowledges a loss.
+            let found = machine.store.losses(None)[0].found;
+            machine.store.remove_acknowledged_losses(Timestamp(found.get() + 1)).await;
+            let machine = machine.crash().await;
+            assert_eq!(lost(&machine), [Offset(0)..Offset(6)]);
+            machine.store.remove_acknowledged_losses(found).await;
+            assert_eq!(lost(&machine.crash().await), []);
+        });
+    }
+}
+
 async fn check_acceptance(loss: Loss, is_dormant: bool) {
     let case = format!("{loss:?}, dormant: {is_dormant}");
     let machine = Machine::new().await;
@@ -74,6 +142,10 @@ async fn check_acceptance(loss: Loss, is_dormant: bool) {
     let machine = machine.restart(|machine| accept_loss(machine, 0)).await.crash().await;
     let log = machine.wake(0).await.unwrap();
     assert_eq!(log.bounds().log_end, loss.end_afterwards(), "{case}");
+    assert!(log.is_loss_accepted(), "{case}");
+    log.skip_lost_records(log.last_epoch().max(LeaderEpoch(0))).await.unwrap();
+    assert!(log.bounds().log_end > Offset(6), "{case}");
+    assert_eq!(lost(&machine), [loss.end_afterwards()..Offset(6)], "{case}");
     assert_eq!(log.missing_records_end(), None, "{case}");
     assert!(is_damaged(&machine, 1).await, "{case}");
 

@@ -97,6 +97,8 @@ fn lost_records(patient: &mut Patient) {
     patient.follow(&patient.find("broker-down", "--election-type unclean"));
     patient.run("echo later | millrace produce pair $AT");
     patient.cluster.restart(2);
+    let loss = patient.expect(3, &["lost-records", "set-aside"], "the leader did not have them");
+    patient.follow(&loss);
     let finding = patient.expect(2, &["set-aside"], "then remove the directory");
     assert!(patient.follow(&finding).contains("rescued"));
     let mut words = finding["effects"][0].as_str().expect("an effect is text").split(' ');

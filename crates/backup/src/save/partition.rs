@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::progress::Progress;
-use millrace_protocol::batch::{self, BatchHeader, check_crc};
+use millrace_protocol::batch::{self, BatchHeader, check_crc, restored};
 use tokio::time::Instant;
 
 use super::journal::{Interrupted, Journal};
@@ -90,6 +90,8 @@ struct Copier<'a> {
     is_compacted: bool,
     /// How many files of `saved` the journal knows.
     noted_files: usize,
+    /// Whether the copy continues that of an earlier backup.
+    is_continued: bool,
 }
 
 /// Continues `base` up to the cut, or saves the whole log if that does not continue it.
@@ -107,6 +109,7 @@ pub async fn save(
         }
         let start = leader.start().await?;
         let empty = Partition { end: start, ..Partition::default() };
+        let is_continued = base.is_some();
         let mut saved = base.take().unwrap_or(empty);
         // The files before the previous log start are dropped, so it cannot go back.
         saved.start = saved.start.max(start);
@@ -122,6 +125,7 @@ pub async fn save(
             topic,
             is_compacted: topic.is_compacted(),
             noted_files: 0,
+            is_continued,
         };
         let difference = compare(leader, topic, &copier.saved).await?;
         if difference.is_none() && copier.copy_all(topic).await? {
@@ -272,6 +276,16 @@ impl Copier<'_> {
     }
 
     fn note(&mut self, header: &BatchHeader) {
+        if restored::lost_part(header).is_some() {
+            let leader = self.leader;
+            let offset = header.base_offset;
+            self.run.progress.suspend(|| {
+                eprintln!("WARN: the cluster has lost records of {leader} before offset {offset}.");
+            });
+            if self.is_continued {
+                self.run.note_difference(leader, Difference::Truncated);
+            }
+        }
         let is_behind_gap = header.base_offset.get() > self.saved.end && !self.is_compacted;
         if is_behind_gap && self.saved.gaps.len() < MAX_NOTED_GAPS {
             self.saved.gaps.push(self.saved.end);

@@ -90,6 +90,13 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
                 .then(|| "`return` has not finished; run it again".to_owned()),
         ];
         readiness.findings.extend(problems.into_iter().flatten().map(|what| warning(topic, &what)));
+        for (index, offset) in notes.status(topic.id, mirror.journal.read_at()).source_losses {
+            let what = format!(
+                "the source has lost committed records of partition {index} before offset \
+                 {offset}; this cluster has those that were copied in time"
+            );
+            readiness.findings.push(warning(topic, &what));
+        }
     }
     Ok(Description {
         mirror: mirror.settings.name.clone(),

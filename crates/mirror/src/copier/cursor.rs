@@ -99,6 +99,17 @@ impl Cursor {
             );
             return Err(Error::not_yet(why));
         }
+        // The loss is noted before its marker is appended, since the marker is not fetched again.
+        if converted.loss_marker > note.source_loss {
+            note.source_loss = converted.loss_marker;
+            let why = "the source has lost committed records";
+            tracing::warn!(
+                topic = self.here.topic,
+                partition = self.here.index,
+                "{why}; `millrace doctor` at the source lists them"
+            );
+            return Err(Error::not_yet(why));
+        }
         self.next = converted.end;
         Ok(Some(Delivery {
             job: self.job.clone(),

@@ -85,11 +85,13 @@ impl Job {
         note.source_epoch = logs.source_epoch;
     }
 
-    /// Whether the notes lack that it has a gap or is stale.
+    /// Whether the notes lack that it has a gap or is stale, or that the source has lost records.
     pub fn has_unnoted_loss(&self, notes: &Notes) -> bool {
         let noted: PartitionNote = notes.get(&self.key).unwrap_or_default();
         let note = self.note();
-        note.skipped > noted.skipped || (note.is_stale && !noted.is_stale)
+        note.skipped > noted.skipped
+            || note.source_loss > noted.source_loss
+            || (note.is_stale && !noted.is_stale)
     }
 
     /// Adds its note to `changes`, if that is new or due. What another process has found stays noted.
@@ -109,6 +111,7 @@ impl Job {
         }
         note.source_grew_ms = note.source_grew_ms.max(noted.source_grew_ms);
         note.is_stale |= noted.is_stale;
+        note.source_loss = note.source_loss.max(noted.source_loss);
         note.skipped = note.skipped.max(noted.skipped);
         note.expires_ms = now.after(times.idle_note * 2).get();
         let is_due = noted.expires_ms < now.after(times.idle_note).get();

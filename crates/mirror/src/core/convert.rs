@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_client::visible;
 use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::restored::{
-    MAX_SPAN, abort_marker, detached, filler, is_filler, put_plain,
+    MAX_SPAN, abort_marker, detached, filler, is_filler, lost_part, put_plain,
 };
 use millrace_protocol::batch::{
     BatchError, BatchHeader, RawBatch, batches, check_crc, retained, rewritten,
@@ -29,6 +29,8 @@ pub struct Converted {
     pub epoch: Option<i32>,
     /// Whether the source has removed a record among them.
     pub has_removed: bool,
+    /// The offset of the last marker among them by which the source tells of lost records.
+    pub loss_marker: Option<i64>,
 }
 
 /// A batch of format 2 whose checksum is right.
@@ -110,6 +112,9 @@ pub fn convert(
         if header.next_offset().get() > limit {
             out.end = base.clamp(out.end, limit);
             break;
+        }
+        if lost_part(&header).is_some() {
+            out.loss_marker = Some(base);
         }
         if header.record_count > 0 && (is_visible || header.is_control()) {
             out.batches.extend_from_slice(&filler(filled, Offset(base.max(out.end))));

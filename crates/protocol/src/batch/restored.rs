@@ -32,6 +32,9 @@ pub const MAX_SPAN: i64 = 1 << 36;
 /// Restored transactions have producer ids from here on. The ids of living producers are lower.
 pub const FIRST_PRODUCER_ID: i64 = 1 << 62;
 
+/// The producer id of a [`loss_marker`].
+const LOSS_PRODUCER_ID: ProducerId = ProducerId(i64::MAX);
+
 /// At least one checked batch, without gaps between them.
 #[derive(Debug)]
 pub struct RestoredBatches {
@@ -167,6 +170,28 @@ pub fn abort_marker(
     // The value is version 0 of Kafka's `EndTxnMarker`, with coordinator epoch 0.
     marker.push(time, Some(&ControlType::Abort.key()), Some(&[0; 6]), &[]);
     marker.build().expect("only compression can fail")
+}
+
+/// Which part of its log a leader has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostPart {
+    /// Records between two segments.
+    Middle = 0,
+    /// The last records.
+    End = 1,
+}
+
+/// The marker that a leader appends when it continues without lost records. Consumers skip it like any
+/// transaction marker. It tells replicas, backups and mirrors of the loss.
+pub fn loss_marker(offset: Offset, part: LostPart, time: Timestamp) -> BytesMut {
+    abort_marker(offset, LOSS_PRODUCER_ID, ProducerEpoch(part as i16), time)
+}
+
+/// What was lost, if this batch is a [`loss_marker`].
+pub fn lost_part(header: &BatchHeader) -> Option<LostPart> {
+    let is_end = header.producer_epoch == ProducerEpoch(LostPart::End as i16);
+    let part = if is_end { LostPart::End } else { LostPart::Middle };
+    (header.producer_id == LOSS_PRODUCER_ID && header.is_control()).then_some(part)
 }
 
 /// Whether [`filler`] made this batch.

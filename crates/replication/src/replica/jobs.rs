@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_host::{Backoff, log_grouped};
 use millrace_model::limits::{LEAST_EPOCH_JUMP, SET_ASIDE_SPACE_WAIT};
 use millrace_model::{Durability, LeaderEpoch, Offset};
-use millrace_storage::{Log, StorageError, Stray, StrayReason};
+use millrace_storage::{Log, LossCause, StorageError, Stray, StrayReason};
 
 use super::Replica;
 use crate::core::Job;
@@ -26,7 +26,7 @@ impl Replica {
     pub(crate) fn open(self: &Arc<Self>) {
         if !self.shared.is_deleting(self.id)
             && let Some(log) = self.shared.store.log(self.id)
-            && log.missing_records_end().is_none()
+            && !self.lacks_records(&log)
             && !self.is_unproven(&log)
             && !log.awaits_erasure()
         {
@@ -38,7 +38,9 @@ impl Replica {
             match replica.make_log().await {
                 Ok(Some(log)) if replica.is_current() => {
                     replica.wait_for_erasure(&log).await;
-                    replica.wait_for_missing_records(&log).await;
+                    if let Err(error) = Box::pin(replica.wait_for_missing_records(&log)).await {
+                        return replica.job_failed(&error);
+                    }
                     replica.wait_for_sound_replica(&log).await;
                     if replica.is_current() {
                         replica.opened(log);
@@ -82,7 +84,7 @@ impl Replica {
     }
 
     /// Sets aside the log of another topic that has this one's folder name, unless that log is about to go.
-    async fn set_namesake_aside(self: &Arc<Self>) -> Result<(), StorageError> {
+    pub(super) async fn set_namesake_aside(self: &Arc<Self>) -> Result<(), StorageError> {
         let store = &self.shared.store;
         match store.namesake(self.id, &self.topic) {
             Some(other) if self.is_current() && !self.shared.looks_after(other) => {
@@ -213,8 +215,11 @@ impl Replica {
         loop {
             match log.set_aside(from, committed, reason).await {
                 Ok(stray) => {
-                    stray.inspect(|stray| self.log_set_aside(stray, from, committed));
-                    return Ok(());
+                    stray.as_ref().inspect(|stray| self.log_set_aside(stray, from, committed));
+                    if stray.is_none() {
+                        return Ok(());
+                    }
+                    break;
                 }
                 Err(StorageError::NoSpace) if clock.now() >= deadline => {
                     log_grouped!(
@@ -226,11 +231,19 @@ impl Replica {
                         to = %committed,
                         reason = reason.name()
                     );
-                    return Ok(());
+                    break;
                 }
                 Err(StorageError::NoSpace | StorageError::Busy) => tokio::time::sleep(RETRY).await,
                 Err(error) => return Err(error),
             }
+        }
+        if reason != StrayReason::Cut || from >= committed {
+            return Ok(());
+        }
+        match log.note_loss(from..committed, LossCause::Dropped).await {
+            // The truncation frees space.
+            Err(StorageError::NoSpace) => Ok(()),
+            noted => noted,
         }
     }
 

@@ -133,16 +133,25 @@ impl Replica {
         let may_lead_empty = match failure {
             // Nothing was acknowledged as durable.
             OpenFailure::NeverSynced => true,
-            // As in Kafka, since there is no replica to wait for.
+            // There is no replica to wait for.
             OpenFailure::Missing => !self.lock().settings.is_replicated,
             OpenFailure::Damaged => false,
         };
         let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
         if is_spare || (matches!(assignment, Assignment::Lead(_)) && may_lead_empty) {
-            if !is_spare && failure == OpenFailure::Missing {
-                tracing::error!(partition = %self.id, topic = %self.topic, "the directory of this replica is missing, and the partition has no other replica; its records are lost, and the partition starts again with an empty log");
-            }
             let store = &self.shared.store;
+            if !is_spare && failure == OpenFailure::Missing {
+                self.set_namesake_aside().await?;
+                match store.replace_missing_folder(self.id).await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => {}
+                    Err(StorageError::NoSpace) => {
+                        backoff.pause().await;
+                        return Ok(());
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
             return store.rename_failed_to_stray(&self.topic, self.id.index, Some(self.id)).await;
         }
         self.report_unusable(&assignment).await;
@@ -183,41 +192,75 @@ impl Replica {
         }
     }
 
-    /// The log ends before its stored high watermark, so committed records are missing: the end of
-    /// the log was damaged before it was ever checked, and then the power failed. Waits until
-    /// another replica leads, or until no other replica can have the records. As a leader, this one
-    /// would make the others delete them. If the wait ends for another reason, such as a stop of the
-    /// broker, the log keeps its note of the missing records for the next start.
-    pub(super) async fn wait_for_missing_records(self: &Arc<Self>, log: &Log) {
-        let (Some(committed), end) = (log.missing_records_end(), log.bounds().log_end) else {
-            return;
-        };
-        let partition = self.id;
-        let topic = &self.topic;
+    /// Whether the log lacks committed records, and must not open before that is settled. Records that are
+    /// missing in the middle of a replicated log do not count, since the log is repaired while it is open.
+    pub(super) fn lacks_records(&self, log: &Log) -> bool {
+        let settings = self.lock().settings.clone();
+        let is_only_replica = !settings.is_replicated;
+        if *log.settings() != settings && (is_only_replica || log.missing_records_end().is_some()) {
+            log.reconfigure(settings);
+        }
+        log.missing_records_end().is_some() || (is_only_replica && log.has_records_to_skip())
+    }
+
+    /// Waits until another replica leads, or until no other replica can have the committed records that the
+    /// log lacks. As a leader, this one would make the others delete them. A leader then continues above the
+    /// lost offsets. If the wait ends for another reason, such as a stop of the broker, the log keeps its note
+    /// of the missing records for the next start.
+    pub(super) async fn wait_for_missing_records(
+        self: &Arc<Self>,
+        log: &Log,
+    ) -> Result<(), StorageError> {
         let mut backoff = IDLE_REPORTS;
-        tracing::error!(
-            %partition, %topic, %end, %committed,
-            "records that were committed are missing at the end of this log; this replica stays \
-             out of replication until another replica leads"
-        );
-        while self.is_current() && !log.is_offline() {
+        let is_replicated = self.lock().settings.is_replicated;
+        if let Some(committed) = log.missing_records_end().filter(|_| is_replicated) {
+            tracing::error!(
+                partition = %self.id, topic = %self.topic, end = %log.bounds().log_end, %committed,
+                "records that were committed are missing at the end of this log; this replica stays \
+                 out of replication until another replica leads"
+            );
+        }
+        while self.is_current() && !log.is_offline() && self.lacks_records(log) {
             let assigned = self.lock().core.assignment_before_open().cloned();
-            let Some(assignment) = assigned else {
+            let is_replicated = self.lock().settings.is_replicated;
+            // A replica that may lead as it is waits for its election, which a report would only hinder.
+            let is_decided = |assignment: &Assignment| match assignment {
+                Assignment::Lead(_) => true,
+                Assignment::Follow(following) => {
+                    is_replicated && (following.leader.is_some() || !log.is_loss_accepted())
+                }
+            };
+            let Some(assignment) = assigned.filter(is_decided) else {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             };
-            let durability = self.lock().settings.durability;
-            let may_be_added =
-                assignment.can_be_refetched() && self.is_known_to_leader_of(&assignment);
-            if !may_be_added && !assignment.others_may_have_more(self.shared.node, durability) {
-                if matches!(assignment, Assignment::Lead(_)) {
-                    tracing::error!(%partition, %topic, %end, %committed, "this replica leads without the missing records; they are lost");
-                }
-                log.accept_missing_records();
-                return;
+            if !self.may_go_on_without_records(&assignment, log) {
+                self.report_unusable(&assignment).await;
+                backoff.pause().await;
+                continue;
             }
-            self.report_unusable(&assignment).await;
-            backoff.pause().await;
+            let settled = match assignment {
+                Assignment::Lead(_) => log.skip_lost_records(assignment.epoch()).await,
+                Assignment::Follow(_) => {
+                    log.remove_orders().await.map(|()| log.accept_missing_records())
+                }
+            };
+            match settled {
+                Err(StorageError::NoSpace | StorageError::Busy | StorageError::Replaced) => {
+                    backoff.pause().await;
+                }
+                Err(StorageError::Deleted) => break,
+                settled => return settled,
+            }
         }
+        Ok(())
+    }
+
+    fn may_go_on_without_records(&self, assignment: &Assignment, log: &Log) -> bool {
+        let me = self.shared.node;
+        let durability = self.lock().settings.durability;
+        let may_be_added = assignment.can_be_refetched() && self.is_known_to_leader_of(assignment);
+        let is_accepted = log.is_loss_accepted() && assignment.is_only_eligible_leader(me);
+        is_accepted || !(may_be_added || assignment.others_may_have_more(me, durability))
     }
 }

@@ -1,12 +1,13 @@
 //! A log that ends before its stored high watermark, or that may have other records than were committed.
 
 use std::fs;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::{BrokerEpoch, DirectoryId, Offset, Timestamp, Uuid};
-use millrace_protocol::batch::{BatchBuilder, BatchOptions};
+use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, Offset, Timestamp, Uuid};
+use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use millrace_replication::{Acks, Events};
 use millrace_storage::{LogDirectory, LogSettings, Store, StoreOptions};
 use tempfile::TempDir;
@@ -16,6 +17,14 @@ use crate::controller::topic;
 use crate::records::{batch, ten_records, values};
 
 const REPLICA_TABLE: &str = "millrace.replicas";
+
+fn batch_offsets(log: &[u8]) -> Vec<i64> {
+    batches(log).map(|batch| batch.unwrap().header().unwrap().base_offset.get()).collect()
+}
+
+fn lost(cluster: &Cluster, broker: i32) -> Vec<Range<Offset>> {
+    cluster.broker(broker).store.losses(None).into_iter().map(|loss| loss.offsets).collect()
+}
 
 fn first_segment(directory: &TempDir) -> PathBuf {
     directory.path().join(format!("{}-0/00000000000000000000.log", topic()))
@@ -118,13 +127,47 @@ fn a_leader_with_another_segment_feeds_no_follower_while_a_member_of_the_isr_is_
 #[test]
 fn the_only_replica_goes_on_if_its_folder_is_gone() {
     run(async {
-        let mut cluster = Cluster::prepared(Setup::default(), 1).await;
+        let mut cluster = Cluster::prepared(Setup::default(), 2).await;
         let directory = directory_with_epoch(0).await;
         fs::remove_dir_all(first_segment(&directory).parent().unwrap()).unwrap();
         cluster.start_in(1, directory).await;
         cluster.create(0, &[1], &[1], 1).await;
         cluster.produce(1, 0, batch(b"new"), Acks::All).await.unwrap();
-        assert_eq!(values(&cluster.wait_to_agree(0, &[1]).await), ["new"]);
+        // The loss marker, and the new record.
+        assert_eq!(batch_offsets(&cluster.wait_to_agree(0, &[1]).await), [5, 6]);
+        assert_eq!(lost(&cluster, 1), [Offset(0)..Offset(5)]);
+
+        // A replica that is added later copies the log with its gap.
+        cluster.start(2).await;
+        let mut grown = cluster.controller.partition(partition(0));
+        grown.replicas.push(BrokerId(2));
+        cluster.controller.create(partition(0), grown);
+        cluster.controller.elect(partition(0), 1, &[1]);
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        cluster.wait_to_agree(0, &[1, 2]).await;
+    });
+}
+
+#[test]
+fn the_last_in_sync_replica_continues_above_an_accepted_loss() {
+    run(async {
+        let mut cluster = Cluster::prepared(Setup::default(), 2).await;
+        let directory = directory_that_lost_records().await;
+        fs::write(first_segment(&directory).with_file_name("accept-loss"), "").unwrap();
+        cluster.assign(0, &[1, 2], &[1], 1);
+        cluster.controller.elect(partition(0), 1, &[1]);
+        cluster.start_in(1, directory).await;
+        cluster.wait_to_lead(1, 0).await;
+        cluster.produce(1, 0, batch(b"new"), Acks::All).await.unwrap();
+        assert!(!cluster.folder(1, 0).join("accept-loss").exists());
+
+        // The other replica has records in the gap, and must drop them.
+        cluster.start_in(2, directory_with_epoch(0).await).await;
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        assert_eq!(batch_offsets(&cluster.wait_to_agree(0, &[1, 2]).await), [0, 5, 6]);
+        for broker in [1, 2] {
+            assert_eq!(lost(&cluster, broker), [Offset(0)..Offset(5)]);
+        }
     });
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A damaged replica sets its records aside before it has seen the leader's log. If a second node was wrong,
 //! that copy may be the only one. So it counts as spare only when the replica is in sync again, and has its records.
+//! The task also removes the losses that an operator has acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use millrace_host::log_grouped;
 use millrace_metadata::Image;
 use millrace_model::PartitionId;
-use millrace_storage::{Coverage, Stray, StrayReason};
+use millrace_storage::{Coverage, LossCause, Stray, StrayReason};
 
 use super::reconcile::reconciled_image;
 use millrace_data_path::node::Node;
@@ -22,8 +23,12 @@ pub(super) async fn run(node: Arc<Node>) {
     let mut reconciled = node.lifecycle.reconciled.subscribe();
     loop {
         reconciled.mark_unchanged();
+        let store = &node.broker().store;
+        if !store.losses(None).is_empty() {
+            store.remove_acknowledged_losses(node.acknowledged_loss()).await;
+        }
         // An image from before a copy was made may still show its replica in the ISR.
-        let copies = node.broker().store.uncompared_strays();
+        let copies = store.uncompared_strays();
         let mut is_done = true;
         if !copies.is_empty() {
             let Some(image) = reconciled_image(&node, &mut reconciled.clone()).await else {
@@ -68,6 +73,10 @@ async fn compare(node: &Node, image: &Image, id: PartitionId, copy: &Stray) -> b
         // After a crash, the last records may have been committed too.
         Coverage::Committed => StrayReason::Doubtful,
         Coverage::LacksCommitted => {
+            let offsets = copy.label.as_ref().map(|label| label.offsets.clone());
+            if log.note_loss(offsets.unwrap_or_default(), LossCause::Dropped).await.is_err() {
+                return false;
+            }
             log_grouped!(
                 warn,
                 copy.path.display(),

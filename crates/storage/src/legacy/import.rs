@@ -137,6 +137,7 @@ impl OldFolder<'_> {
             manifest: Manifest { id: self.id, run, facts, epochs, segments },
             described_end,
             durable_end,
+            last_listed: Offset(i64::MAX),
             is_accepted_gap: self.accepted_gaps(durable_end, whole_ends),
         })
     }

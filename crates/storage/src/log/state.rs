@@ -140,6 +140,12 @@ pub(crate) struct LogState {
     pub(crate) high_watermark: Offset,
     /// See [`super::Log::missing_records_end`].
     pub(crate) missing_records_end: Option<Offset>,
+    /// `missing_records_end` is from before a crash, so the log may have been longer.
+    pub(crate) may_lack_more: bool,
+    /// A crash has kept the gap above a lost end, but not the markers that follow it.
+    pub(crate) lacks_loss_marker: bool,
+    /// See [`super::Log::is_loss_accepted`].
+    pub(crate) is_loss_accepted: bool,
     /// The log does not begin earlier after a power cut.
     pub(crate) durable_log_start: Offset,
     /// The segments by rising base; the last one is active. Never empty. An append may add one at
@@ -422,7 +428,7 @@ impl LogState {
             || self.epoch_before(self.log_end) != batch.leader_epoch;
     }
 
-    /// Closes the active segment, which is not empty, and begins one at `base`.
+    /// Closes the active segment, and begins one at the later offset `base`.
     pub(super) fn roll_at(&mut self, base: Offset, now: Timestamp, host: &Host) {
         let jitter_ms = self.settings.jitter_ms(&host.random);
         let first_open = self.producers.unstable.first_open();

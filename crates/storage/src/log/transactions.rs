@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bytes::BytesMut;
 use millrace_model::{LeaderEpoch, Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, ControlType};
 
@@ -10,6 +11,7 @@ use super::{Appended, Log, LogState};
 use crate::agenda::Duty;
 use crate::error::AppendError;
 use crate::producers::{Joined, Marker, ProducerInfo};
+use crate::settings::LogSettings;
 
 impl Log {
     /// Whether a transactional batch of this producer needs [`Log::join`] first.
@@ -47,23 +49,7 @@ impl Log {
         self.list(&[Duty::ProducerExpiry]);
         let is_new = state.admissions.end(&marker, &state.producers)?;
         if is_new {
-            let mut batch = BatchBuilder::new(BatchOptions {
-                timestamp_type: state.settings.timestamp_type,
-                append_time: now,
-                base_offset: state.log_end,
-                leader_epoch: epoch,
-                producer_id: marker.producer,
-                producer_epoch: marker.epoch,
-                transactional: true,
-                control: true,
-                ..BatchOptions::default()
-            });
-            let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
-            // The value is version 0 of Kafka's `EndTxnMarker`.
-            let mut value = [0; 6];
-            value[2..].copy_from_slice(&marker.coordinator_epoch.to_be_bytes());
-            batch.push(now, Some(&kind.key()), Some(&value), &[]);
-            let batch = batch.build().expect("only compression can fail");
+            let batch = marker_batch(&state.settings, marker, state.log_end, epoch, now);
             self.append_batches(state, batch.freeze(), now, false);
         }
         let last = state.log_end.plus(-1);
@@ -89,4 +75,31 @@ impl Log {
     pub fn oldest_open_transaction(&self) -> Option<ProducerInfo> {
         self.state().producers.describe_oldest_open()
     }
+}
+
+/// The control batch of a marker, at its final offset.
+pub(super) fn marker_batch(
+    settings: &LogSettings,
+    marker: Marker,
+    base_offset: Offset,
+    epoch: LeaderEpoch,
+    now: Timestamp,
+) -> BytesMut {
+    let mut batch = BatchBuilder::new(BatchOptions {
+        timestamp_type: settings.timestamp_type,
+        append_time: now,
+        base_offset,
+        leader_epoch: epoch,
+        producer_id: marker.producer,
+        producer_epoch: marker.epoch,
+        transactional: true,
+        control: true,
+        ..BatchOptions::default()
+    });
+    let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
+    // The value is version 0 of Kafka's `EndTxnMarker`.
+    let mut value = [0; 6];
+    value[2..].copy_from_slice(&marker.coordinator_epoch.to_be_bytes());
+    batch.push(now, Some(&kind.key()), Some(&value), &[]);
+    batch.build().expect("only compression can fail")
 }

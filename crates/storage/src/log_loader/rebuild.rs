@@ -1,7 +1,8 @@
 //! Makes a manifest from the segment files, for a log that is not whole or has none yet. Writes nothing.
 //!
 //! It keeps every valid batch, as Kafka's recovery does. Offsets that are missing before the durable end stay missing,
-//! so that readers get an error there. Behind the durable end, the log ends at the first fault.
+//! so that readers get an error there. After the durable end, the log ends at the first fault
+//! that a crash explains.
 
 use std::io;
 
@@ -26,9 +27,7 @@ impl LogLoader<'_> {
         // A manifest without the row's epoch is older than the row, so it may lack earlier epochs too.
         let last_epoch = manifest.epochs.last().map(|(epoch, _)| *epoch);
         let is_current = self.row.as_ref().is_some_and(|row| Some(row.last_epoch) <= last_epoch);
-        let accepted = manifest.segments.windows(2).filter(|pair| pair[0].1.ends_early);
-        let accepted =
-            Vec::from_iter(accepted.map(|pair| pair[0].1.newest().batches.end..pair[1].0));
+        let accepted = manifest.accepted_gaps();
         Known {
             described_end: described_end.max(row_end.filter(|_| is_current).unwrap_or_default()),
             // Without a row or a manifest, nothing shows that a crash came before the last sync.
@@ -36,8 +35,12 @@ impl LogLoader<'_> {
                 None if !manifest.has_batches() => Offset(i64::MAX),
                 _ => described_end.max(row_end.unwrap_or_default()),
             },
+            last_listed: manifest.last_base(),
             manifest,
-            is_accepted_gap: Box::new(move |gap| accepted.contains(&gap)),
+            // An operator may have put back a part of a gap.
+            is_accepted_gap: Box::new(move |gap| {
+                accepted.iter().any(|known| known.start <= gap.start && gap.end <= known.end)
+            }),
         }
     }
 
@@ -68,7 +71,11 @@ impl LogLoader<'_> {
                 if base < end {
                     // Compaction has merged this segment into the one before it.
                     continue;
-                } else if end < base && end >= known.durable_end && !before.ends_early {
+                } else if end < base
+                    && end >= known.durable_end
+                    && !before.ends_early
+                    && base <= known.last_listed
+                {
                     break;
                 }
             }
@@ -144,6 +151,7 @@ fn add_batches(
     epochs: &mut Epochs,
 ) -> io::Result<()> {
     let mut scanner = Scanner::whole(file, prefix.size, size);
+    let accepted_gaps = known.manifest.accepted_gaps();
     let gaps_end = &mut known.manifest.facts.gaps_end;
     // Without a bound, the last batch of a log would always count as durable.
     let durable_end = Some(known.durable_end).filter(|end| *end < Offset(i64::MAX));
@@ -164,6 +172,9 @@ fn add_batches(
         }
         if header.next_offset() > known.described_end && header.leader_epoch > epochs.last() {
             epochs.assign(header.leader_epoch, header.base_offset);
+        }
+        if accepted_gaps.iter().any(|gap| gap.contains(&header.base_offset)) {
+            epochs.insert(header.leader_epoch, header.base_offset);
         }
         prefix.add(&header);
     }

@@ -124,21 +124,51 @@ impl LogLoader<'_> {
         let places =
             [has_surplus.then_some((last.base, last.size)), has_next.then_some((survey.end, 0))];
         for (base, position) in places.into_iter().flatten() {
-            let continues = |file: &dyn DiskFile| {
-                let (Scanned::Batch(_, header), true) =
-                    Scanner::whole(file, position, file.len()?).next_checked()?
-                else {
-                    return Ok(false);
-                };
-                Ok(header.base_offset == survey.end && header.leader_epoch >= epoch)
-            };
-            match self.files(base).read_uncached(FileKind::Log, continues) {
-                Ok(true) => return Ok(Some(base)),
-                Err(error) if !error.is_wrong_file() => return Err(error),
-                Ok(false) | Err(_) => {}
+            if self.batch_at(base, position)?.is_some_and(|header| {
+                header.base_offset == survey.end && header.leader_epoch >= epoch
+            }) {
+                return Ok(Some(base));
             }
         }
         Ok(None)
+    }
+
+    /// Looks for unlisted segments that follow the end of the log after a gap. An older copy that was laid over the
+    /// folder leaves them: it shortens the segment that was active then, and replaces the manifest.
+    pub(super) fn look_beyond_end(
+        &self,
+        survey: &mut Survey,
+        manifest: &Manifest,
+    ) -> Result<(), StorageError> {
+        // An interrupted truncation leaves such segments too.
+        let is_open = survey.segments.last().is_some_and(|last| last.entry.growth == Growth::Open);
+        if survey.mismatch.is_some() || !(self.params.clean || is_open) {
+            return Ok(());
+        }
+        let epoch = Epochs::of(&manifest.epochs).last();
+        let end = survey.end.max(manifest.last_base());
+        for base in self.bases().into_iter().filter(|base| *base > end) {
+            let first = self.batch_at(base, 0)?;
+            if first.is_some_and(|first| first.base_offset >= base && first.leader_epoch >= epoch) {
+                survey.mismatch = Some(base);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The header of the intact batch at this position of a segment's file, if there is one.
+    fn batch_at(&self, base: Offset, position: u64) -> Result<Option<Header>, StorageError> {
+        let read = |file: &dyn DiskFile| {
+            Ok(match Scanner::whole(file, position, file.len()?).next_checked()? {
+                (Scanned::Batch(_, header), true) => Some(header),
+                _ => None,
+            })
+        };
+        match self.files(base).read_uncached(FileKind::Log, read) {
+            Err(error) if error.is_wrong_file() => Ok(None),
+            found => found,
+        }
     }
 
     /// Adds one segment to the survey. Returns false if the log ends in it or before it.
@@ -217,8 +247,10 @@ impl LogLoader<'_> {
 
     /// Whether an operator has put back batches between a segment with a file of `size` bytes and the `next` one.
     fn fills_hole(&self, size: u64, listed: Prefix, next: Option<Offset>) -> bool {
-        let is_within = |base: &Offset| listed.batches.end <= *base && Some(*base) < next;
-        size > listed.size || (listed.size > 0 && self.bases().iter().any(is_within))
+        // An empty segment ends at its own base.
+        let first = listed.batches.end.plus(i64::from(listed.size == 0));
+        let is_within = |base: &Offset| first <= *base && Some(*base) < next;
+        size > listed.size || self.bases().iter().any(is_within)
     }
 
     fn has_indexes(&self, base: Offset, listed: Prefix) -> bool {

@@ -3,6 +3,7 @@
 //! Batches that may have been acknowledged are set aside before they are cut off. On a full disk the log must open
 //! all the same, so that retention can make room.
 
+use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
 use millrace_host::log_grouped;
 use millrace_model::Offset;
@@ -13,6 +14,7 @@ use crate::error::StorageError;
 use crate::index::MAX_UNWRITTEN_ENTRIES;
 use crate::log::stray_copy::{StrayCopy, StraySegment};
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
+use crate::scan::Scanner;
 use crate::segment::Segment;
 use crate::strays::{Stray, StrayLabel, StrayReason};
 use crate::time_checksum::{self, SMALL_SEGMENT_BYTES};
@@ -136,16 +138,16 @@ impl LogLoader<'_> {
             _ => StrayReason::Torn,
         };
         let former_end = self.row.as_ref().map_or(survey.end, |row| row.known_end());
-        let end = parts.iter().map(|part| part.base).fold(former_end.max(survey.end), Offset::max);
+        let from = parts.first().filter(|_| torn_parts == 0).map_or(survey.end, |part| part.base);
+        let end = parts.last().map(end_of).transpose()?.unwrap_or(from).max(former_end).max(from);
         let now = self.params.directory.context.host.clock.wall();
-        let label = StrayLabel::new(reason, now, survey.end..end);
+        let label = StrayLabel::new(reason, now, from..end);
         let copy = StrayCopy { name: self.name.clone(), id: self.id, parts, label, erasure: None };
         let made = self.make_with_room(&copy);
         for part in &copy.parts {
             part.files.retire();
             part.files.close();
         }
-        let from = survey.end;
         let reason = reason.name();
         match made {
             Ok(stray) => {
@@ -168,5 +170,17 @@ impl LogLoader<'_> {
                 made => return made,
             }
         }
+    }
+}
+
+/// The offset after the last readable batch of a part, or the base of its segment if it has none.
+fn end_of(part: &StraySegment) -> Result<Offset, StorageError> {
+    let mut end = part.base;
+    let read = |file: &dyn DiskFile| {
+        Scanner::headers(file, part.from, part.to).for_each(|header| end = header.next_offset())
+    };
+    match part.files.read_uncached(FileKind::Log, read) {
+        Err(error) if !error.is_wrong_file() => Err(error),
+        _ => Ok(end),
     }
 }

@@ -28,6 +28,7 @@ use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::legacy;
 use crate::log::{Log, key_indexer};
+use crate::losses::Losses;
 use crate::names::{
     self, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND, STRAY_DIRECTORY,
 };
@@ -277,6 +278,7 @@ fn lock_directory(
     let maybe_unsynced = has_failed && stop.is_none();
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays)?;
+    let losses = Losses::read(context.folder(path))?;
     let can_sync_all = root.syncfs_reports_errors();
     // An encrypted segment takes no appends from a later process, so a replay could not write to it.
     let can_journal = can_sync_all && disk.keys_of(path).is_none();
@@ -318,6 +320,7 @@ fn lock_directory(
         rows_changed: AtomicBool::new(true),
         trash: Mutex::default(),
         strays,
+        losses,
     };
     Ok(LockedDirectory { directory: Arc::new(directory), stop, listing })
 }

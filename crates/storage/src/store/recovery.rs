@@ -66,8 +66,24 @@ pub(super) async fn all(awake: AwakeFolders) -> (Arc<Directory>, RecoveredLogs) 
     directory.has_logs_awaiting_space.store(!recovered.waiting.logs.is_empty(), Ordering::Relaxed);
     let scanned = recovered.logs.iter().any(|(.., log)| log.scanned > 0);
     let all_opened = recovered.failed.is_empty();
-    tasks.blocking(move || sync_recovered(&work.params.directory, scanned, all_opened)).await;
+    let is_short = recovered.logs.iter().any(|(_, log)| log.state.missing_records_end.is_some());
+    let finish = move || {
+        sync_recovered(&work.params.directory, scanned, all_opened);
+        note_losses(&work.params, is_short || !all_opened);
+    };
+    tasks.blocking(finish).await;
     (directory, recovered)
+}
+
+/// Remembers a crash for as long as logs lack records, since their rows are from before it.
+fn note_losses(params: &LoadParams, has_incomplete_log: bool) {
+    let directory = &params.directory;
+    let lacks_records = has_incomplete_log || directory.table.lock().missing().next().is_some();
+    if !directory.is_offline()
+        && let Err(error) = directory.losses.note_start(params.clean, lacks_records)
+    {
+        directory.fail_if_broken(&error);
+    }
 }
 
 /// Syncs the recovered files and marks the directory as intact.
@@ -210,7 +226,7 @@ pub(super) fn report_missing_folder(path: &Path) {
     log_grouped!(
         error,
         path.display(),
-        "the directory of a partition with records is missing. A partition with one replica starts again with an empty log; any other gets its records from an in-sync replica. If none is in sync, put the directory back and restart the broker"
+        "the directory of a partition with records is missing. A partition with one replica continues after the lost offsets; any other gets its records from an in-sync replica. If none is in sync, put the directory back and restart the broker"
     );
 }
 

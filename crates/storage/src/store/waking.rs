@@ -95,8 +95,13 @@ impl StoreInner {
         directory.check_online()?;
         self.end_inspection(id);
         let path = path_of(directory, id, row);
-        let loaded =
-            if row.state == RowState::Missing { Ok(None) } else { load(directory, id, row) };
+        let is_replaced = || {
+            !directory.has_unopened(&row.name(id))
+                && directory.log_named(&row.name(id)).is_none()
+                && self.context.host.disk.exists(&path.join(names::ACCEPT_LOSS))
+        };
+        let is_missing = row.state == RowState::Missing && !is_replaced();
+        let loaded = if is_missing { Ok(None) } else { load(directory, id, row) };
         let mut loaded = match loaded {
             Ok(Some(loaded)) => loaded,
             Ok(None) if row.known_end() == Offset::ZERO => {

@@ -4,8 +4,10 @@ use millrace_model::limits::MAX_STRAYS_REPORTED;
 use millrace_model::set_of;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
-use millrace_protocol::report::{BudgetReport, OpenErasureReport, SetAsideReport, StrayReport};
-use millrace_storage::{DirectoryHealth, Store, Stray};
+use millrace_protocol::report::{
+    BudgetReport, LossReport, OpenErasureReport, SetAsideReport, StrayReport,
+};
+use millrace_storage::{DirectoryHealth, Loss, Store, Stray};
 
 use millrace_data_path::node::Node;
 use millrace_partition::master_keys_in_use;
@@ -26,6 +28,10 @@ pub fn fields(node: &Node) -> TaggedFields {
     if let Some((count @ 1.., shown)) = strays {
         let folders = shown.iter().map(stray).collect();
         report::add_set_aside(&mut fields, &SetAsideReport { count: capped(count), folders });
+    }
+    if let Some(broker) = node.broker.get() {
+        let losses = broker.store.losses(Some(node.acknowledged_loss()));
+        report::add_losses(&mut fields, losses.iter().map(loss).collect());
     }
     let image = node.image();
     let open = image.open_erasures().iter().map(|order| OpenErasureReport {
@@ -49,6 +55,18 @@ fn budgets(node: &Node) -> Vec<BudgetReport> {
             limit: number(budget.limit()),
         });
     reports.collect()
+}
+
+fn loss(loss: &Loss) -> LossReport {
+    LossReport {
+        found_ms: loss.found.get(),
+        topic: loss.topic.to_string(),
+        partition: loss.id.index,
+        from: loss.offsets.start.get(),
+        to: loss.offsets.end.get(),
+        cause: loss.cause.name().to_owned(),
+        unlisted: loss.unlisted,
+    }
 }
 
 fn stray(stray: &Stray) -> StrayReport {

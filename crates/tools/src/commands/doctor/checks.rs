@@ -7,6 +7,7 @@ mod erasures;
 mod faults;
 mod groups;
 mod leaders;
+mod losses;
 mod master_keys;
 mod mirrors;
 mod nodes;
@@ -38,6 +39,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     groups::dead_letters,
     groups::rebalancing,
     leaders::check,
+    losses::check,
     master_keys::check,
     mirrors::check,
     nodes::certificates,

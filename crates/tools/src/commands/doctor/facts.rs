@@ -8,12 +8,13 @@ use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_command_support::mirror_notes::{GroupStatus, Risk, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    BudgetReport, DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport,
-    RebalanceReport, SetAsideReport, TierReport,
+    BudgetReport, DirectoryReport, FencingReport, KeysReport, LossReport, NodeReport,
+    OpenErasureReport, RebalanceReport, SetAsideReport, TierReport,
 };
 
 /// The names of the settings that are gathered.
 pub mod keys {
+    pub const ACKNOWLEDGED_LOSS: &str = "millrace.acknowledged.loss";
     pub use crate::commands::queue::keys::{
         DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS,
     };
@@ -120,6 +121,8 @@ pub struct Broker {
     pub keys: Option<KeysReport>,
     /// The folders with records that it has set aside.
     pub set_aside: SetAsideReport,
+    /// Its losses of committed records that no operator has acknowledged, oldest first.
+    pub losses: Vec<LossReport>,
     /// The open erasures that it knows.
     pub erasures: Vec<OpenErasureReport>,
     /// Its budgets of memory and open files.

@@ -32,6 +32,7 @@ pub enum Check {
     DiskFull,
     DiskSlow,
     Budget,
+    LostRecords,
     DamagedData,
     TierDamaged,
     SetAside,

@@ -211,6 +211,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         tier,
         keys: report::read_keys(&cluster.unknown_tagged_fields),
         set_aside: report::read_set_aside(&cluster.unknown_tagged_fields),
+        losses: report::read_losses(&cluster.unknown_tagged_fields),
         erasures: report::read_erasures(&cluster.unknown_tagged_fields),
         budgets: report::read_budgets(&cluster.unknown_tagged_fields),
         clock: *clock,
