@@ -1,6 +1,7 @@
 //! Node 2 is down while nodes 1 and 3 go on. Then node 1 goes back to a snapshot, and forms a quorum with
-//! node 2 before node 3 returns. That looks like a power cut, so the cluster serves without the newest
-//! records. Node 3 must not take its own for those that were written since, and must keep them.
+//! node 2 before node 3 returns. The snapshot is from the moment at which node 2 failed. That looks like a
+//! power cut, so the cluster serves without the newest records.
+//! Node 3 must not take its own for those that were written since, and must keep them.
 
 use std::fs;
 use std::time::Duration;

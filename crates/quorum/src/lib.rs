@@ -7,6 +7,7 @@
 //!   voters that have changed: `discovery`.
 //! - A node whose files are old or damaged: `open` and `repair` set them aside, `standing` and `survey` keep
 //!   it from harming an election. A majority that is lost for good: `controller_loss`, `recover`.
+//! - A node that has started from an older copy: `counters`, `counter_rounds`.
 //! - A node with the disk of a clone of the cluster: `runs`, `clone_check`, `runs_watch`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The clock of a second node, which confirms that records have expired: `clocks`.
@@ -30,6 +31,8 @@ mod controller_registration;
 mod controller_requests;
 mod controller_session;
 mod convert;
+mod counter_rounds;
+mod counters;
 mod describe;
 mod discovery;
 mod elections;

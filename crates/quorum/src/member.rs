@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::Raft;
 use crate::clone_check::CloneCheck;
+use crate::counters::Counters;
 use crate::error::DecideError;
 use crate::options::QuorumOptions;
 use crate::peers::Peers;
@@ -29,6 +30,7 @@ pub(crate) struct Member {
     pub(crate) peers: Peers,
     pub(crate) standing: Standing,
     pub(crate) clone_check: Arc<CloneCheck>,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) options: Arc<QuorumOptions>,
     pub(crate) status: watch::Receiver<QuorumStatus>,
     pub(crate) applied: watch::Receiver<AppliedState>,

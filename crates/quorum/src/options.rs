@@ -87,6 +87,9 @@ pub struct Timing {
     /// `millrace.quorum.start.wait.ms`: after its start a voter waits this long for the other voters, before it
     /// takes part in an election without them. One of them may have entries that this voter's disk has lost.
     pub start_wait: Duration,
+    /// How often a voter syncs its counter and those of the other voters. A counter is on another voter's disk after
+    /// two intervals, or after three by way of a third voter. The manual promises 20 seconds.
+    pub counter_interval: Duration,
 }
 
 impl Default for Timing {
@@ -96,6 +99,7 @@ impl Default for Timing {
             bytes_per_checkpoint: 20 * 1024 * 1024,
             observer_timeout: Duration::from_secs(300),
             start_wait: Duration::from_secs(2),
+            counter_interval: Duration::from_secs(5),
         }
     }
 }

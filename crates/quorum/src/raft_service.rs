@@ -253,6 +253,8 @@ impl Service for RaftService {
             runs: if is_survey { check.own_runs() } else { Vec::new() },
             runs_of_caller: if is_witness { check.runs_of(caller) } else { Vec::new() },
             last_runs: check.last_runs(caller).filter(|_| is_survey && !is_witness),
+            counters: is_survey.then(|| self.member.counters.synced()).flatten(),
+            counter_of_caller: if is_survey { self.member.counters.of(caller) } else { 0 },
             last: answer.last_log_id.as_ref().map(wire::encode_log_id),
         }))
     }

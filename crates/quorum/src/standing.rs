@@ -72,6 +72,19 @@ pub(crate) struct Survey {
     pub(crate) covers_majorities: bool,
     /// This node votes, by the newest membership that it or an answering voter knows.
     pub(crate) is_voter: bool,
+    /// This node and the voters that answered are no majority. So this node could be elected with, or elect, a
+    /// voter that has not told what it remembers of this node.
+    pub(crate) is_minority: bool,
+    /// A voter remembers a higher counter of this node than its files have.
+    pub(crate) is_older_copy: bool,
+}
+
+impl Survey {
+    /// Whether this node is an older copy, and what it has forgotten may be only on silent voters. No time ends
+    /// this wait. Such a node still answers surveys, so that voters that are all copies can elect the newest one.
+    pub(crate) fn needs_silent_voters(&self) -> bool {
+        self.is_older_copy && !self.all_answered && !self.covers_majorities
+    }
 }
 
 /// A node that asks for votes; it may be this one.
@@ -106,7 +119,8 @@ impl Stage {
                 let knows_enough = if is_pristine {
                     survey.covers_majorities
                 } else {
-                    survey.all_answered || has_waited
+                    survey.all_answered
+                        || (has_waited && !survey.is_minority && !survey.needs_silent_voters())
                 };
                 (candidate.is_first() || knows_enough)
                     && candidate.last >= survey.last
@@ -223,7 +237,7 @@ impl Standing {
         }
         let Stage::Started(Some(survey)) = stage else { return Verdict::Follow };
         let misses_a_voter = survey.is_voter && !survey.all_answered;
-        if misses_a_voter && self.start_wait == Duration::MAX {
+        if misses_a_voter && (self.start_wait == Duration::MAX || survey.needs_silent_voters()) {
             return Verdict::Wait;
         }
         if self.evidence.lock().first_safe_term.is_some_and(|first| first <= term) {
@@ -333,6 +347,15 @@ mod tests {
         assert!(!stage.may_elect(candidate(3, 20), false, true));
         assert!(!stage.may_elect(candidate(4, 20), true, true));
         assert!(stage.may_follow(3) && !stage.may_follow(2));
+    }
+
+    #[test]
+    fn no_time_ends_the_wait_of_an_older_copy_or_of_a_voter_that_has_heard_no_majority() {
+        let elects = |survey| Stage::Started(Some(survey)).may_elect(candidate(4, 20), false, true);
+        let older = Survey { is_older_copy: true, ..survey() };
+        assert!(!elects(older) && !elects(Survey { is_minority: true, ..survey() }));
+        assert!(elects(Survey { all_answered: true, ..older }));
+        assert!(elects(Survey { covers_majorities: true, ..older }));
     }
 
     #[test]

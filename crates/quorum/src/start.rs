@@ -8,18 +8,22 @@ use openraft::{Config, SnapshotPolicy};
 
 use crate::clone_check::CloneCheck;
 use crate::controller::ControllerTask;
+use crate::counters::Counters;
 use crate::elections::Elections;
 use crate::error::QuorumError;
 use crate::formation::{self, Formation};
+use crate::log::LogStore;
 use crate::member::Member;
 use crate::network::Network;
 use crate::open::{self, Opened};
-use crate::options::QuorumOptions;
+use crate::options::{METADATA_FOLDER, QuorumOptions};
 use crate::peers::Peers;
 use crate::standing::{Stage, Standing};
+use crate::types::RaftId;
 use crate::{
     Quorum, QuorumInner, Raft, checkpoint_trigger, controller_loss, controller_registration,
-    describe, discovery, membership, own_voter, quorum_status, runs_watch, survey, tick_control,
+    counter_rounds, describe, discovery, membership, own_voter, quorum_status, runs_watch, survey,
+    tick_control,
 };
 
 /// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
@@ -87,6 +91,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let cluster_id = &options.channels.identity().cluster_id;
     let Opened { log, machine, published, repair } = open::open(&options, peers.me).await?;
     let clone_check = CloneCheck::open(&options, peers.me).await;
+    let counters = read_counters(&options, peers.me).await;
     let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
@@ -104,8 +109,18 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let standing = Standing::new(stage, host.clock.now(), options.timing.start_wait);
     let options = Arc::new(options);
     let applied = published.applied.subscribe();
-    let member =
-        Member { raft, host, peers, standing, clone_check, options, status, applied, images };
+    let member = Member {
+        raft,
+        host,
+        peers,
+        standing,
+        clone_check,
+        counters,
+        options,
+        status,
+        applied,
+        images,
+    };
     let is_controller = member.options.is_controller;
     let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);
     member.spawn("quorum checkpoints", by_bytes);
@@ -120,6 +135,19 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         own_epoch: Default::default(),
     });
     member.spawn("quorum survey", survey::run(member.clone(), repair));
+    spawn_tasks(&inner, log);
+    Ok(Quorum(inner))
+}
+
+async fn read_counters(options: &QuorumOptions, me: RaftId) -> Arc<Counters> {
+    let disk = options.host.disk.clone();
+    let folder = options.metadata_dir.join(METADATA_FOLDER);
+    Arc::new(options.host.control.blocking(move || Counters::read(&*disk, &folder, me)).await)
+}
+
+fn spawn_tasks(inner: &Arc<QuorumInner>, log: LogStore) {
+    let member = &inner.member;
+    let is_controller = member.options.is_controller;
     member.host.control.spawn(runs_watch::run(member.clone()));
     member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
     member.host.control.spawn(formation::note_joined(member.clone()));
@@ -127,19 +155,19 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     member.spawn("quorum elections", Elections::new(member.clone(), log).run());
     member.spawn("quorum addresses", discovery::follow_addresses(member.clone()));
     if is_controller {
-        let weak = Arc::downgrade(&inner);
+        let weak = Arc::downgrade(inner);
         let timeout = member.options.timing.observer_timeout;
         member.spawn("own voter", own_voter::run(weak.clone(), member.clone()));
         member.spawn("silent observers", membership::forget_silent_observers(weak, timeout));
         member.spawn("quorum heartbeats", tick_control::run(member.clone()));
+        member.host.control.spawn(counter_rounds::run(member.clone()));
     } else {
         // Only a node that can become the leader needs openraft's timer.
         member.raft.runtime_config().tick(false);
     }
     if let Some(registration) = member.options.registration.clone().filter(|_| is_controller) {
-        let task = controller_registration::keep_registered(Arc::downgrade(&inner), registration);
+        let task = controller_registration::keep_registered(Arc::downgrade(inner), registration);
         member.spawn("controller registration", task);
     }
     member.spawn("quorum members", describe::track_members(member.clone(), inner.contacts.clone()));
-    Ok(Quorum(inner))
 }

@@ -13,7 +13,7 @@ use millrace_model::set_of;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
-use millrace_rpc::tonic::Code;
+use millrace_rpc::tonic::{Code, Status};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::hello::Hello;
@@ -43,8 +43,12 @@ pub(crate) const OUTDATED: &str = "this node's metadata is from a time when it w
 
 /// What a voter says to the question.
 enum Answer {
-    /// Its vote and its last entry.
-    Has(Vote, Option<LogId>),
+    /// Its vote, its last entry, and whether it knows the asking node to be an older copy.
+    Has {
+        vote: Vote,
+        last: Option<LogId>,
+        shows_older_copy: bool,
+    },
     /// It knows a membership that is newer than the one by which this survey asks.
     Knows(StoredMembership),
     /// Its node runs, and has lost its metadata or its disk.
@@ -135,6 +139,15 @@ fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) 
             me,
             "this controller has no metadata, and cannot join the quorum until controllers \
              [{silent}] respond with their metadata; start them"
+        );
+    } else if survey.needs_silent_voters() {
+        log_limited!(
+            warn,
+            me,
+            "this controller has started from an older copy of its files, and takes no part in \
+             elections until controllers [{silent}] respond, because they may have newer \
+             metadata; start them. If their data is permanently lost, start them on new disks, or \
+             run `millrace quorum recover` on the controller with the newest data"
         );
     } else if member.standing.lacks_committed(survey.last.max(own_last)) {
         log_limited!(
@@ -270,7 +283,10 @@ async fn ask_voters(
             silent.remove(&node);
         }
         let (vote, last) = match answer {
-            Answer::Has(vote, last) => (vote, last),
+            Answer::Has { vote, last, shows_older_copy } => {
+                survey.is_older_copy |= shows_older_copy;
+                (vote, last)
+            }
             Answer::Knows(newer) => return Err(newer),
             Answer::Lost | Answer::Silent => continue,
         };
@@ -284,6 +300,7 @@ async fn ask_voters(
         }
     }
     survey.all_answered = silent.is_empty();
+    survey.is_minority = 2 * silent.len() >= nodes.len();
     // Beside this node, a majority has half of the voters, rounded down.
     let is_covered = uninformed.len() < (nodes.len() / 2).max(1);
     survey.covers_majorities = is_observer || (!voters.is_empty() && is_covered);
@@ -344,10 +361,21 @@ fn guess_voters(member: &Member, hello: &Hello) -> Vec<RaftId> {
 
 /// Asks a voter for its runs. Returns whether it has told them.
 pub(crate) async fn ask_for_runs(member: &Member, voter: RaftId, known: &StoredMembership) -> bool {
-    matches!(ask(member, voter, known).await, Answer::Has(..) | Answer::Knows(_))
+    matches!(ask(member, voter, known).await, Answer::Has { .. } | Answer::Knows(_))
 }
 
-async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer {
+/// Asks a voter for its counters. Its runs are ignored, because it may be starting with the disk of a clone.
+pub(crate) async fn ask_for_counters(member: &Member, voter: RaftId, known: &StoredMembership) {
+    if let Ok(reply) = call(member, voter, known).await {
+        member.counters.note(&reply);
+    }
+}
+
+async fn call(
+    member: &Member,
+    voter: RaftId,
+    known: &StoredMembership,
+) -> Result<raft::VoteReply, Status> {
     let peers = &member.peers;
     let request = raft::VoteRequest {
         to: Some(wire::encode_id(&voter)),
@@ -360,10 +388,17 @@ async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer
     };
     let mut client = RaftClient::new(peers.channels.channel(voter.node, ChannelPurpose::Raft));
     let asking = client.request_vote(request);
-    match tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await {
-        Ok(Ok(reply)) => {
+    let answer = tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await;
+    Ok(answer.map_err(|_| Status::deadline_exceeded("the voter is silent"))??.into_inner())
+}
+
+async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer {
+    match call(member, voter, known).await {
+        Ok(reply) => {
+            member.counters.note(&reply);
+            let shows_older_copy = member.counters.shows_older_copy(&reply);
             let raft::VoteReply { vote, last, membership, runs, runs_of_caller, last_runs, .. } =
-                reply.into_inner();
+                reply;
             member.clone_check.note_runs(voter, &runs, last_runs);
             member.clone_check.recall_own(&runs_of_caller);
             let sent = membership.and_then(|sent| wire::decode_stored_membership(&sent).ok());
@@ -371,13 +406,16 @@ async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer
                 return Answer::Knows(newer);
             }
             let last = last.as_ref().map(wire::decode_log_id);
-            wire::decode_some_vote(vote.as_ref())
-                .map_or(Answer::Silent, |vote| Answer::Has(vote, last))
+            wire::decode_some_vote(vote.as_ref()).map_or(Answer::Silent, |vote| Answer::Has {
+                vote,
+                last,
+                shows_older_copy,
+            })
         }
-        Ok(Err(status)) if status.code() == Code::DataLoss => {
+        Err(status) if status.code() == Code::DataLoss => {
             member.clone_check.note_answer(voter);
             Answer::Lost
         }
-        Ok(Err(_)) | Err(_) => Answer::Silent,
+        Err(_) => Answer::Silent,
     }
 }

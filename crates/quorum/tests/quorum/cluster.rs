@@ -28,6 +28,9 @@ use crate::power::Power;
 
 pub const CLUSTER: &str = "cluster-under-test";
 
+/// The file in which a voter keeps the counters that reveal an older copy.
+pub const COUNTERS: &str = "quorum-counters";
+
 /// Longest any test waits for a state.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -134,7 +137,8 @@ impl Cluster {
             voters,
             nodes: (0..all).map(|_| None).collect(),
             times: QuorumTimes::SHORTEST,
-            timing: Timing::default(),
+            // A copy then stays too recent for the counters to reveal it, however slowly a test runs.
+            timing: Timing { counter_interval: 10 * PATIENCE, ..Timing::default() },
             impostors: BTreeMap::new(),
             adjust: Box::new(|_| {}),
             incarnations: 0,
@@ -382,13 +386,14 @@ impl Cluster {
         node.map(|node| &node.quorum)
     }
 
-    /// Every file of the quorum on the disks, with its length and when it was last written.
+    /// Every file of the quorum on the disks except the counters, with its length and when it was last written.
     pub fn contents_of_disks(&self) -> Vec<(PathBuf, u64, std::time::SystemTime)> {
         let folders = (1..=self.nodes.len() as i32).map(|id| self.folder(id));
         let files = folders.flat_map(|folder| {
             let quorums = folder.join("__millrace_metadata");
             std::fs::read_dir(quorums).unwrap().filter_map(|file| {
-                let file = file.unwrap();
+                let file =
+                    file.ok().filter(|it| !it.path().to_string_lossy().contains(COUNTERS))?;
                 // A temporary file may be gone by now.
                 let metadata = file.metadata().ok()?;
                 Some((file.path(), metadata.len(), metadata.modified().unwrap()))

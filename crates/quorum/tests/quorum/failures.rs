@@ -198,7 +198,7 @@ fn has_saved_end(segment: &std::path::Path) -> bool {
 }
 
 #[test]
-fn an_idle_cluster_writes_nothing() {
+fn an_idle_cluster_writes_only_its_counters() {
     trace();
     let (cluster, _sessions) = registered(3, 4);
     cluster.confirm("last", "1");

@@ -8,6 +8,7 @@ mod elections;
 mod failures;
 mod leases;
 mod membership;
+mod older_copies;
 mod power;
 mod sessions;
 mod voters;
