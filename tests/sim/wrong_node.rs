@@ -8,6 +8,7 @@ mod clients;
 mod damage;
 mod ledger;
 mod nodes;
+mod older_copy;
 mod plan;
 
 use std::sync::Arc;
@@ -102,6 +103,10 @@ impl Run {
         }
         if self.plan.has(Kind::Transactional) {
             self.insist(invariant::HEALS, "a coordinator", Run::create_coordinator)?;
+        }
+        if self.plan.hits_metadata && !self.plan.waits_for_all_voters {
+            self.start_older_copy_without_the_newest_node()?;
+            self.return_from_a_power_cut_with_two_nodes()?;
         }
         for _ in 0..self.plan.rounds {
             for _ in 0..self.rng.random_range(3..9) {

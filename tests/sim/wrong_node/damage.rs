@@ -99,6 +99,28 @@ impl Vandal {
         }
         let before = self.victims_on(disk);
         let (after, what) = (0..DRAWS).find_map(|_| self.draw(&before))?;
+        Some(self.apply(disk, &before, &after, &format!("({situation}): {what}")))
+    }
+
+    /// Replaces the whole directory of the stopped node by the latest copy, or lays that copy over it.
+    pub fn restore_latest_copy(&mut self, disk: &dyn Disk) {
+        let has_strikes_left = self.done.len() < self.most;
+        let Some((time, copy)) = self.copies.last().filter(|_| has_strikes_left).cloned() else {
+            return;
+        };
+        let before = self.victims_on(disk);
+        let change = one_of(&mut self.rng, &[Change::Older, Change::CopiedOver]);
+        let mut after = if change == Change::Older { Tree::new() } else { before.clone() };
+        after.extend(copy);
+        self.apply(
+            disk,
+            &before,
+            &after,
+            &format!("(restored): {change:?} {DATA}, as at {time:?}"),
+        );
+    }
+
+    fn apply(&mut self, disk: &dyn Disk, before: &Tree, after: &Tree, what: &str) -> Harm {
         let paths = BTreeSet::from_iter(before.keys().chain(after.keys()));
         let changed = paths.into_iter().filter(|path| before.get(*path) != after.get(*path));
         let changed = Vec::from_iter(changed);
@@ -106,13 +128,13 @@ impl Vandal {
         let in_place = self.rng.random_ratio(2, 3);
         changed.iter().for_each(|path| put(disk, path, after.get(*path), in_place));
         disk.open_directory(Path::new("/")).and_then(|root| root.sync_filesystem()).expect(SOUND);
-        let line = format!("damage to broker {} ({situation}): {what}", self.plan.wrong);
+        let line = format!("damage to broker {} {what}", self.plan.wrong);
         event!("{line}");
         self.done.push(line);
-        Some(Harm {
+        Harm {
             to_metadata: changed.iter().any(|path| path.starts_with(METADATA)),
             to_identity: changed.iter().any(|path| is_identity(path)),
-        })
+        }
     }
 
     fn victims_on(&self, disk: &dyn Disk) -> Tree {

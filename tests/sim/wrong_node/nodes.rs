@@ -34,8 +34,9 @@ pub enum Stop {
 /// What is known of the wrong node's copy of the metadata.
 ///
 /// A voter that has forgotten entries can form a quorum with a voter that never had them. While the
-/// third voter is down, no protocol can tell that from a power cut. So unless controllers wait for all
+/// third voter is down, no protocol can tell a recent copy from a power cut. So unless controllers wait for all
 /// voters, such a node starts only while both healthy nodes run, and they do not stop before it has caught up.
+/// A whole copy that is old enough raises no doubt; see `older_copy`.
 #[derive(Default)]
 struct Doubt {
     /// Its files were damaged since its last start.
