@@ -23,17 +23,20 @@ enum Loss {
 impl Loss {
     fn inflict(self, machine: &Machine, index: i32) {
         let folder = format!("/data/t-{index}");
-        let segment = format!("{folder}/{:020}.log", 0);
+        let last = machine.names(&folder).into_iter().filter(|name| name.ends_with(".log")).max();
+        let segment = format!("{folder}/{}", last.unwrap());
         let disk = &machine.host.disk;
         let shorten = |kept: fn(u64) -> u64| {
             let file = disk.open(Path::new(&segment), OpenMode::ReadWrite).unwrap();
             file.set_len(kept(file.len().unwrap())).unwrap();
+            file.sync_data().unwrap();
         };
         match self {
             Loss::Folder => disk.remove_directory(Path::new(&folder)).unwrap(),
             Loss::LastBatch => shorten(|size| size / 2),
             Loss::LastByte => shorten(|size| size - 1),
         }
+        disk.open_directory(Path::new("/data")).unwrap().sync().unwrap();
     }
 
     fn end_afterwards(self) -> Offset {
@@ -105,7 +108,6 @@ fn a_clean_stop_does_not_hide_the_crash_before_a_loss() {
             tokio::time::sleep(A_WHILE).await;
             if has_crashed {
                 Loss::Folder.inflict(&machine, 0);
-                machine.host.disk.open_directory(Path::new("/data")).unwrap().sync().unwrap();
                 machine = machine.crash().await.restart(|_| {}).await;
             } else {
                 machine = machine.restart(|machine| Loss::Folder.inflict(machine, 0)).await;
