@@ -40,7 +40,8 @@ impl Counters {
     pub(crate) fn read(disk: &dyn Disk, folder: &Path, me: RaftId) -> Counters {
         let path = folder.join(FILE);
         let content = disk::read_file(disk, &path, MAX_FILE_BYTES).unwrap_or_default();
-        let stored = FORMAT.content_of(&content).and_then(|it| raft::Counters::decode(it).ok());
+        let stored =
+            FORMAT.content_of(&content).and_then(|bytes| raft::Counters::decode(bytes).ok());
         let known = BTreeMap::from_iter(stored.iter().flat_map(entries));
         let at_start = known.get(&me).copied().unwrap_or(0);
         Counters { me, path, at_start, known: Mutex::new(known), synced: Mutex::default() }
@@ -100,7 +101,9 @@ impl Counters {
 }
 
 fn entries(counters: &raft::Counters) -> impl Iterator<Item = (RaftId, u64)> {
-    let decode = |it: &raft::Counter| Some((wire::decode_id(it.id.as_ref()?).ok()?, it.value));
+    let decode = |counter: &raft::Counter| {
+        Some((wire::decode_id(counter.id.as_ref()?).ok()?, counter.value))
+    };
     counters.voters.iter().filter_map(decode)
 }
 

@@ -23,7 +23,8 @@ impl Run {
         let topics = self.plan.topics.clone();
         let mut healthy = self.plan.healthy();
         healthy.shuffle(&mut self.rng);
-        let (behind, newest) = (healthy[0], healthy[1]);
+        let behind = healthy[0];
+        let newest = healthy[1];
         self.write(&topics)?;
         let now = self.cluster.now;
         self.vandal.copy(&*self.cluster.broker(wrong).machine.disk.mount(), now);

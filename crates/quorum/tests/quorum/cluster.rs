@@ -393,7 +393,7 @@ impl Cluster {
             let quorums = folder.join("__millrace_metadata");
             std::fs::read_dir(quorums).unwrap().filter_map(|file| {
                 let file =
-                    file.ok().filter(|it| !it.path().to_string_lossy().contains(COUNTERS))?;
+                    file.ok().filter(|file| !file.path().to_string_lossy().contains(COUNTERS))?;
                 // A temporary file may be gone by now.
                 let metadata = file.metadata().ok()?;
                 Some((file.path(), metadata.len(), metadata.modified().unwrap()))
