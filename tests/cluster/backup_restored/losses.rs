@@ -103,7 +103,14 @@ fn a_gap_in_a_log_displaces_no_snapshot_that_has_its_records() {
     std::fs::remove_file(&segments[1]).expect("it exists");
     std::fs::write(segments[1].with_extension("gap"), "").expect("the folder exists");
     cluster.restart(1);
-    succeeds(millrace(&cluster, full), "lacks records of topic orders of snapshot 1");
+    let said = fails(millrace(&cluster, full), "lacks records of topic orders of snapshot 1");
+    assert!(said.contains("the cluster has lost committed records"), "{said}");
+    let report = millrace(&cluster, "doctor").output().expect("doctor runs");
+    let report = String::from_utf8_lossy(&report.stdout);
+    let is_setting = |word: &&str| word.starts_with("millrace.acknowledged.loss=");
+    let setting = report.split_whitespace().find(is_setting).expect("doctor names the loss");
+    let acknowledge = "configs --alter --entity-type brokers --entity-name 1 --add-config";
+    succeeds(millrace(&cluster, &format!("{acknowledge} {setting}")), "Completed");
     succeeds(millrace(&cluster, full), "Deleted 1 old");
     assert_eq!(snapshots(&cluster), [1, 3]);
 }
