@@ -23,7 +23,7 @@ use std::time::Duration;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use millrace_host::Mutex;
-use millrace_host::disk::paced::{Pace, Pauses};
+use millrace_host::disk::paced::{DiskCall, Pace, Pauses};
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::task::JobRunner;
 use tokio::runtime::Handle;
@@ -123,6 +123,8 @@ impl Jobs {
         let crashes = disk.crashes();
         Arc::new(move |call| {
             if RUNNING.get().is_null() {
+                let may_wait = call != DiskCall::ReadCached && !std::thread::panicking();
+                assert!(!may_wait, "a task of {} waits for the disk at {call:?}", owner.0.name);
                 if pauses.lock().pause(call).is_some() {
                     step_all(|job| job.owner.is(&owner) && !matches!(job.wait, Wait::Stall(_)));
                 }

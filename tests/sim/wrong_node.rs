@@ -268,6 +268,7 @@ impl Run {
         let disk = wrong.machine.disk.mount();
         for _ in 0..*[1, 1, 1, 2, 3].choose(&mut self.rng).expect("there are counts") {
             let Some(harm) = self.vandal.strike(&*disk, situation) else { continue };
+            wrong.machine.disk.sync_everything();
             self.supervisor.note(harm);
             self.ledger.lock().count("damages");
         }

@@ -105,7 +105,7 @@ pub struct BudgetPlan {
     pub closing_connections: usize,
     /// `millrace.open.files`.
     pub log_files: usize,
-    /// Files that one round of a log directory's writer keeps open until their sync.
+    /// Files that a log directory opens to sync them together.
     pub dirty_files: usize,
     /// Files that the answers to consumers keep open.
     pub answer_files: usize,
@@ -130,7 +130,7 @@ impl BudgetPlan {
         let log_files = log_files.min(settings.get(broker::MILLRACE_OPEN_FILES)).max(1);
         let dirty_files = (files / 16).clamp(1, MAX_DIRTY_FILES);
         let reserved = (LEAST_RESERVED_FILES + files / 10).min(MOST_RESERVED_FILES);
-        // One round is written while another one waits for its sync, and a third is synced.
+        // A group commit, the writer and a checkpoint may sync files at the same time.
         let for_clients = files.saturating_sub(log_files + 3 * dirty_files + reserved);
         let unplanned_bytes = LEAST_UNPLANNED_BYTES.max(capacity.memory_bytes / 8);
         let spare_bytes = bytes(parts::SPARE + unused_parts(settings))

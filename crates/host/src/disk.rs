@@ -4,11 +4,15 @@
 //! from a task that serves sockets; the exceptions say so. What a returned call promises after a
 //! power cut: a write nothing until [`DiskFile::sync_data`]; a create, rename or remove nothing
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
+//!
+//! There is no call that syncs a whole file system. Linux's `syncfs` waits for the data of other programs, reports
+//! their old errors, misses linked folders, and succeeds without writing on a file system that has turned read-only.
 
 mod direct;
 pub mod encrypted;
 pub mod paced;
 pub mod sim;
+mod syncing;
 mod system;
 
 use std::fs::{self, File, OpenOptions};
@@ -26,6 +30,7 @@ use millrace_model::limits::FILE_SHORTAGE_PAUSE;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
+pub use self::syncing::{Cache, settle, side_by_side};
 use self::system::{Native, SystemCalls};
 use crate::keys::DirectoryKeys;
 
@@ -47,7 +52,7 @@ pub enum OpenMode {
 pub struct DirectoryEntry {
     /// The name within the directory.
     pub name: String,
-    /// Whether the entry is a directory itself.
+    /// Whether the entry is a directory, or a symbolic link to one.
     pub is_directory: bool,
 }
 
@@ -67,7 +72,7 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all it holds.
+    /// Removes a directory with all it holds. For a symbolic link, that is the link and the files of its target.
     fn remove_directory(&self, path: &Path) -> io::Result<()>;
     /// Bytes a user may still write, and the size of the file system.
     fn space(&self, path: &Path) -> io::Result<Space>;
@@ -84,6 +89,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Gives a file a second name, which must not exist. Not every file system can.
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// The most threads that [`side_by_side`] uses for this disk. A simulation has only one.
+    fn sync_threads(&self) -> usize {
+        1
     }
     /// The keys of the encrypted directory that holds `path`, for a caller that seals its own files.
     /// Waits for no disk.
@@ -140,6 +149,10 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Makes all writes survive a power cut (fdatasync; `F_FULLFSYNC` on macOS). After an error the
     /// state of the data is unknown, and a later success does not change that.
+    ///
+    /// The sync covers the writes through all handles of the file. It reports a failed write once to each handle that
+    /// was open at that time. If none was, the next handle gets the error, unless the system has dropped the file
+    /// from its cache by then.
     fn sync_data(&self) -> io::Result<()>;
     /// Drops the clean pages of the file from the cache, so that the next read comes from the disk.
     /// After a failed sync the cache may hold bytes that never reached the disk. Only Linux drops them.
@@ -198,15 +211,8 @@ pub trait DiskFile: Send + Sync + 'static {
 pub trait DiskDirectory: Send + Sync + 'static {
     /// Makes the names in it survive a power cut.
     fn sync(&self) -> io::Result<()>;
-    /// Makes the whole file system survive a power cut (syncfs). From Linux 5.8 on it reports write
-    /// errors since the directory was opened. Other systems return `Unsupported`, so ask
-    /// [`DiskDirectory::syncfs_reports_errors`] first.
-    fn sync_filesystem(&self) -> io::Result<()>;
-    /// Whether [`DiskDirectory::sync_filesystem`] reports write errors reliably, so that one call can
-    /// replace syncs of many files.
-    fn syncfs_reports_errors(&self) -> bool {
-        false
-    }
+    /// Whether [`DiskFile::write_uncached`] saves work for the files in this directory.
+    fn suits_direct_writes(&self) -> bool;
 }
 
 /// What [`replace_file`] adds to the name of a file until it is whole.
@@ -257,6 +263,21 @@ pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec<u8>
 /// The machine's own disks.
 pub struct RealDisk;
 
+/// The kernel merges the cache flushes of concurrent syncs. With flushes of 1 ms, 1,500 syncs took 1.3 s on one
+/// thread, 0.7 s on four, and 0.3 s on sixteen.
+const MAX_SYNC_THREADS: usize = 16;
+
+impl RealDisk {
+    /// Durably removes the files in the target of a link. Folders in it stay, since the target may be the root of
+    /// a file system, and they are not the broker's.
+    fn empty_link_target(&self, link: &Path) -> io::Result<()> {
+        for entry in self.list(link)?.iter().filter(|entry| !entry.is_directory) {
+            fs::remove_file(link.join(&entry.name))?;
+        }
+        self.open_directory(link)?.sync()
+    }
+}
+
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
@@ -288,7 +309,11 @@ impl Disk for RealDisk {
             // A name that is not UTF-8 is none of ours.
             let Ok(name) = entry.file_name().into_string() else { continue };
             match entry.file_type() {
-                Ok(kind) => entries.push(DirectoryEntry { name, is_directory: kind.is_dir() }),
+                Ok(kind) => {
+                    let is_linked_directory = kind.is_symlink() && entry.path().is_dir();
+                    let is_directory = kind.is_dir() || is_linked_directory;
+                    entries.push(DirectoryEntry { name, is_directory });
+                }
                 // Where a listing has no types, this is a further call, and the name may be gone by then.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -315,7 +340,14 @@ impl Disk for RealDisk {
     }
 
     fn remove_directory(&self, path: &Path) -> io::Result<()> {
+        if path.is_symlink() && path.is_dir() {
+            self.empty_link_target(path)?;
+        }
         outlasting_shortage(|| fs::remove_dir_all(path))
+    }
+
+    fn sync_threads(&self) -> usize {
+        MAX_SYNC_THREADS
     }
 
     fn remove_empty_directory(&self, path: &Path) -> io::Result<()> {
@@ -440,7 +472,8 @@ impl<S: SystemCalls> DiskFile for RealFile<S> {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.0.sync_data()?;
+        syncing::check_writable(&self.0)
     }
 
     fn drop_cache(&self) -> io::Result<()> {
@@ -502,15 +535,12 @@ impl<S> RealDirectory<S> {
 
 impl<S: SystemCalls> DiskDirectory for RealDirectory<S> {
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
+        self.0.sync_all()?;
+        syncing::check_writable(&self.0)
     }
 
-    fn sync_filesystem(&self) -> io::Result<()> {
-        S::sync_filesystem(&self.0)
-    }
-
-    fn syncfs_reports_errors(&self) -> bool {
-        S::syncfs_reports_errors(&self.0)
+    fn suits_direct_writes(&self) -> bool {
+        S::suits_direct_writes(&self.0)
     }
 }
 
@@ -560,6 +590,24 @@ mod tests {
         let mut errors = [Errno::MFILE, Errno::NFILE, Errno::IO].into_iter();
         let failed = outlasting_shortage::<()>(|| Err(errors.next().unwrap().into()));
         assert_eq!(Errno::from_io_error(&failed.unwrap_err()), Some(Errno::IO));
+    }
+
+    #[test]
+    fn a_linked_directory_is_listed_as_one_and_loses_its_files_with_the_link() {
+        let home = tempfile::tempdir().unwrap();
+        let target = tempfile::tempdir().unwrap();
+        fs::write(target.path().join("segment"), "records").unwrap();
+        fs::create_dir(target.path().join("lost+found")).unwrap();
+        std::os::unix::fs::symlink(target.path(), home.path().join("linked")).unwrap();
+        std::os::unix::fs::symlink(target.path().join("gone"), home.path().join("broken")).unwrap();
+        let listed = |path| {
+            let entries = RealDisk.list(path).unwrap().into_iter();
+            Vec::from_iter(entries.map(|entry| (entry.name, entry.is_directory)))
+        };
+        assert_eq!(listed(home.path()), [("broken".into(), false), ("linked".into(), true)]);
+        RealDisk.remove_directory(&home.path().join("linked")).unwrap();
+        assert_eq!(listed(home.path()), [("broken".into(), false)]);
+        assert_eq!(listed(target.path()), [("lost+found".into(), true)]);
     }
 
     #[test]

@@ -345,4 +345,9 @@ impl Planted {
     pub fn is_here(self) -> bool {
         IS_DEVELOPMENT_BUILD && HERE.get() == Some(self)
     }
+
+    /// Whether any bug is planted on this thread. An assertion that would hide a bug from its finder asks this.
+    pub fn is_any_here() -> bool {
+        IS_DEVELOPMENT_BUILD && HERE.get().is_some()
+    }
 }

@@ -9,20 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::disk::OpenMode;
-use millrace_model::{Durability, Offset, Planted};
+use millrace_model::{Offset, Planted};
 
 use crate::agenda::{Duty, NEVER};
 use crate::directory::Directory;
-use crate::error::{IfExists, IoContext, StorageError};
-use crate::log::{Log, LogState};
-use crate::manifest::file::ManifestFile;
-use crate::names::FileKind;
-use crate::segment_files::SegmentFiles;
+use crate::error::StorageError;
+use crate::file_syncs::{FileSyncs, unless_gone};
+use crate::log::{Announce, Log, LogState};
+use crate::names::{self, FileKind};
 use crate::writer::Job;
-
-/// Most manifests that one checkpoint rewrites to make them smaller. Each takes two syncs, and rows wait meanwhile.
-const MAX_REWRITES: usize = 32;
 
 /// Whether the offsets of a log describe its files in this directory.
 fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
@@ -51,14 +46,8 @@ pub(crate) fn write_logs(
         return Ok(());
     }
     store_starts(directory, logs)?;
-    let mut doubled = 0;
     for log in logs.iter().filter(|_| syncs_closed) {
-        let mut is_done = unless_gone(sync_closed(log))?.is_some();
-        if is_done && log.place().manifest.lock().has_doubled() {
-            doubled += 1;
-            is_done = doubled <= MAX_REWRITES && unless_gone(log.update_manifest())?.is_some();
-        }
-        if !is_done {
+        if unless_gone(sync_closed(log))?.is_none() {
             log.list(&[Duty::RecoveryPoint]);
         }
     }
@@ -74,14 +63,6 @@ pub(crate) fn write_logs(
     directory.flush_table()
 }
 
-/// `None` if the writer has changed the log meanwhile, or its folder is gone. Reads find the latter.
-fn unless_gone<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
-    match result {
-        Err(StorageError::Replaced) => Ok(None),
-        other => other.if_exists(),
-    }
-}
-
 /// Makes the log starts of these logs durable, and then has the segments before them removed.
 pub(crate) fn store_starts(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
     let moved = Vec::from_iter(logs.iter().filter_map(|log| MovedStart::of(directory, log)));
@@ -95,28 +76,33 @@ pub(crate) fn store_starts(directory: &Directory, logs: &[Arc<Log>]) -> Result<(
 
 fn store_moved(directory: &Directory, moved: &[MovedStart]) -> Result<(), StorageError> {
     // The first remaining snapshot has the producers of the removed segments.
-    let removing = Vec::from_iter(moved.iter().filter(|one| one.first_kept.is_some()));
-    sync_together(directory, &removing, |one| {
-        one.first_kept.map_or(Ok(()), |base| one.log.folder().sync_snapshot(base))?;
-        sync_dir_entries(&one.log)
-    })?;
+    let mut snapshots = FileSyncs::default();
+    let mut removing = Vec::new();
+    for MovedStart { log, first_kept, .. } in moved {
+        if let Some(base) = first_kept {
+            snapshots.add_file(&log.folder(), names::file(*base, FileKind::Snapshot));
+            removing.push(&**log);
+        }
+    }
+    sync_with_folders(directory, snapshots, &removing)?;
+    let mut manifests = FileSyncs::default();
     let mut edited = Vec::new();
     for one in moved {
         let describe = |state: &mut LogState| {
-            if state.is_at_rest() {
-                state.facts.start = state.facts.start.max(one.start.min(state.log_start));
-            }
-            one.log.manifest_at_rest(state)
+            state.check_at_rest()?;
+            state.facts.start = state.facts.start.max(one.start.min(state.log_start));
+            Ok(one.log.change_of(state, Announce::IfNoneIsPending))
         };
-        match unless_gone(one.log.with_manifest(describe, ManifestFile::edit))? {
-            Some(_) => edited.push(one),
-            None => one.log.list(&[Duty::LogStart, Duty::HighWatermark]),
+        if unless_gone(one.log.edit_manifest(describe))?.is_some() {
+            manifests.add_manifest(&one.log.folder());
+            edited.push(one);
+        } else {
+            one.log.list(&[Duty::LogStart, Duty::HighWatermark]);
         }
     }
-    sync_together(directory, &edited, |one| {
-        let is_new = one.log.state().directory_unsynced.load(Ordering::Relaxed);
-        if is_new { sync_dir_entries(&one.log) } else { one.log.folder().sync_manifest() }
-    })?;
+    let logs = edited.iter().map(|one| &*one.log);
+    let new = Vec::from_iter(logs.filter(|log| log.state().directory_unsynced));
+    sync_with_folders(directory, manifests, &new)?;
     for MovedStart { log, start, .. } in &edited {
         let mut state = log.state();
         let start = (*start).min(state.facts.start).max(state.durable_log_start);
@@ -171,19 +157,6 @@ impl MovedStart {
     }
 }
 
-/// Calls `sync` for each log, or syncs the whole file system if that is faster.
-fn sync_together(
-    directory: &Directory,
-    moved: &[&MovedStart],
-    sync: impl Fn(&MovedStart) -> Result<(), StorageError>,
-) -> Result<(), StorageError> {
-    let is_relaxed = moved.iter().any(|one| one.log.durability() == Durability::PageCache);
-    if directory.prefers_sync_all(moved.len(), is_relaxed) {
-        return directory.sync_all();
-    }
-    moved.iter().try_for_each(|one| unless_gone(sync(one)).map(drop))
-}
-
 /// Syncs the files of complete segments, and lists them as closed in the manifest.
 pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let state = log.state();
@@ -191,50 +164,49 @@ pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let closed: Vec<_> = state.unsynced_closed_segments.iter().map(files_at).collect();
     drop(state);
     let Some(last) = closed.last() else { return Ok(()) };
-    log.directory().sync_closed_files(log.number)?;
+    let mut syncs = FileSyncs::default();
     for segment in &closed {
-        match sync_segment(segment) {
-            // A compacted or moved segment is synced, and a deleted one need not be. A truncation
-            // takes the last one too.
-            Ok(()) | Err(StorageError::Replaced) => {}
-            Err(error) => return Err(error),
+        syncs.add_batches(segment);
+        for kind in [FileKind::Index, FileKind::TimeIndex] {
+            syncs.add_file(&segment.folder, names::file(segment.base, kind));
         }
     }
+    log.directory().sync_in_background(syncs)?;
     sync_dir_entries(log)?;
     let mut state = log.state();
+    // A compacted or moved segment is synced, and a deleted one need not be. A truncation takes the last one too.
     let place = state.place_of(last).ok_or(StorageError::Replaced)?;
     let synced = state.segments[place + 1].base;
     state.unsynced_closed_segments.retain(|base| *base >= synced);
+    state.changed_from = state.changed_from.min(closed[0].base);
     drop(state);
     log.update_manifest()?;
     log.folder().sync_manifest()?;
     let mut state = log.state();
     state.place_of(last).ok_or(StorageError::Replaced)?;
-    state.synced_end = state.synced_end.max(synced.min(state.durable_end));
-    Ok(())
-}
-
-fn sync_segment(segment: &SegmentFiles) -> Result<(), StorageError> {
-    for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
-        // A handle of its own, so that the writer's handle still reports a failed write.
-        if let Some(file) = segment.open_uncached(kind, OpenMode::Read).if_exists()? {
-            file.sync_data().doing("syncing", &segment.path(kind))?;
-        }
-    }
+    let end = synced.min(state.durable_end);
+    state.raise_synced_end(end);
     Ok(())
 }
 
 /// Syncs the file names in a log's directory, and its manifest and its own name if it is new.
 pub(crate) fn sync_dir_entries(log: &Log) -> Result<(), StorageError> {
-    let directory_unsynced = log.state().directory_unsynced.load(Ordering::Relaxed);
-    let folder = log.folder();
-    if directory_unsynced {
-        folder.sync_manifest()?;
-        log.directory().sync_names()?;
+    sync_with_folders(&log.directory(), FileSyncs::default(), &[log])
+}
+
+/// Runs `syncs` together with [`sync_dir_entries`] for these logs of a directory.
+pub(crate) fn sync_with_folders(
+    directory: &Directory,
+    mut syncs: FileSyncs,
+    logs: &[&Log],
+) -> Result<(), StorageError> {
+    let new = Vec::from_iter(logs.iter().filter(|log| log.state().directory_unsynced));
+    new.iter().for_each(|log| syncs.add_manifest(&log.folder()));
+    logs.iter().for_each(|log| syncs.add_names(&log.folder()));
+    directory.sync_now(syncs)?;
+    if !new.is_empty() {
+        directory.sync_names()?;
     }
-    folder.sync()?;
-    if directory_unsynced {
-        log.state().directory_unsynced.store(false, Ordering::Relaxed);
-    }
+    new.iter().for_each(|log| log.state().directory_unsynced = false);
     Ok(())
 }

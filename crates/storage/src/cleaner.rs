@@ -260,10 +260,6 @@ async fn clean(
         info, log.id(), "compacted a log", topic = %log.topic(), from = %range.first_dirty,
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
-    let generation = cleaning.generation;
-    if end > range.first_dirty {
-        context.host.tasks.blocking(move || log.note_compacted(end, generation)).await?;
-    }
     Ok(end)
 }
 

@@ -7,19 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use millrace_host::disk::Cache;
 use millrace_host::{DiskDirectory, Histogram, Host, Mutex};
 use millrace_model::limits::SLOW_SYNC;
-use millrace_model::{DirectoryId, PartitionId, Planted, Timestamp};
+use millrace_model::{DirectoryId, Offset, PartitionId, Planted, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
-use crate::closed_unsynced::ClosedUnsynced;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
+use crate::file_syncs::{BACKGROUND_GROUP, FileSyncs};
 use crate::files::Folder;
 use crate::journal::Journal;
 use crate::keys::cache::KeyCache;
@@ -35,21 +36,6 @@ use crate::table::Table;
 use crate::table::file::TableFile;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
-
-/// From this number of files on, one sync of the file system replaces a sync of each file. Each
-/// fdatasync of a file that grew commits the file system's own journal, which took 0.2 to 1 ms on the
-/// disks we measured. syncfs commits it once, but also writes the data of other programs on the file system
-/// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
-/// gave twice the commits of 8, and 2 gave no more than 4.
-const SYNC_ALL_FROM: usize = 4;
-
-/// A sync of the file system also writes the segments whose batches are in the journal. So many of those take as
-/// long as one further sync of a file.
-const JOURNALED_LOGS_FOR_A_SYNC: usize = 8;
-
-/// [`SYNC_ALL_FROM`] if a log has page-cache durability. A sync of the file system then writes all its unsynced
-/// batches at once, and appends stall meanwhile.
-const SYNC_ALL_FROM_RELAXED: usize = 64;
 
 /// State that all logs of a store share.
 pub(crate) struct StoreContext {
@@ -146,16 +132,13 @@ pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     pub(crate) id: DirectoryId,
     pub(crate) root: Arc<dyn DiskDirectory>,
-    /// One sync of the file system may replace syncs of many files.
-    pub(crate) can_sync_all: bool,
-    pub(crate) closed_unsynced: Mutex<ClosedUnsynced>,
+    /// Followers may write large batches past the page cache.
+    pub(crate) allows_direct_writes: bool,
     pub(crate) journal: Journal,
-    /// The syncs of the file system through `root`.
-    pub(crate) file_system_syncs: SyncTurns,
     /// The syncs of the names in `root`.
     pub(crate) name_syncs: SyncTurns,
-    /// The directory may have failed in an earlier run. Then bytes may be in the page cache only.
-    pub(crate) maybe_unsynced: bool,
+    /// Doubtful if the directory may have failed in the last run. Bytes may then be in the page cache only.
+    pub(crate) cache: Cache,
     /// The lock of the directory.
     pub(crate) guard: Mutex<Option<Box<dyn Send + Sync>>>,
     /// Why the directory is offline.
@@ -196,8 +179,6 @@ pub(crate) struct Directory {
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
     pub(crate) has_logs_awaiting_space: AtomicBool,
-    /// Logs made in this run whose directories may not be synced.
-    pub(crate) unsynced_logs: Mutex<Vec<Weak<AtomicBool>>>,
     /// A log start or a row must become durable soon.
     pub(crate) checkpoint_wanted: AtomicBool,
     /// A high watermark moved since the last checkpoint, or a log was made or deleted.
@@ -256,30 +237,22 @@ impl Directory {
         self.name_syncs.run(&self.path, || self.root.sync())
     }
 
-    /// Whether one sync of the file system is quicker than so many `syncs` of files and folders. With `is_relaxed`,
-    /// some of those belong to a log with page-cache durability.
-    pub(crate) fn prefers_sync_all(&self, syncs: usize, is_relaxed: bool) -> bool {
-        let least = if is_relaxed { SYNC_ALL_FROM_RELAXED } else { SYNC_ALL_FROM };
-        self.can_sync_all
-            && syncs >= least + self.journal.unsynced_logs() / JOURNALED_LOGS_FOR_A_SYNC
+    /// Runs syncs that a client waits for.
+    pub(crate) fn sync_now(&self, syncs: FileSyncs) -> Result<(), StorageError> {
+        syncs.run(&*self.context.host.disk, self.context.options.max_dirty_files)
     }
 
-    /// Syncs the whole file system.
-    pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
-        self.file_system_syncs.run(&self.path, || {
-            let closings = self.closed_unsynced.lock().closings();
-            self.journal.note_file_system_sync();
-            self.root.sync_filesystem()?;
-            self.closed_unsynced.lock().note_synced(closings);
-            Ok(())
-        })?;
-        self.name_syncs.check()
+    /// Runs syncs beside the group commits, a few at a time.
+    pub(crate) fn sync_in_background(&self, syncs: FileSyncs) -> Result<(), StorageError> {
+        let group_size = BACKGROUND_GROUP.min(self.context.options.max_dirty_files);
+        syncs.run(&*self.context.host.disk, group_size)
     }
 
-    /// Syncs the file system if a file of the log with this number was closed with unsynced bytes.
-    pub(crate) fn sync_closed_files(&self, log: u64) -> Result<(), StorageError> {
-        let is_needed = self.closed_unsynced.lock().contains(log);
-        if is_needed { self.sync_all() } else { Ok(()) }
+    /// Reports that these logs are durable up to these offsets, unless a write or a sync has failed here.
+    pub(crate) fn report_durable(&self, progress: &[(PartitionId, Offset)]) {
+        if !progress.is_empty() && !self.is_offline() {
+            self.context.options.events.durable(progress);
+        }
     }
 
     /// A log that had a folder here and was not open has left, or is open now.
@@ -376,16 +349,6 @@ impl Directory {
     pub(crate) fn ask_for_checkpoint(&self) {
         self.checkpoint_wanted.store(true, Ordering::Relaxed);
         self.context.maintenance_wakeup.notify_one();
-    }
-
-    /// Remembers a new log, whose directory must be synced before its first batch is durable.
-    /// `flag` is true until then.
-    pub(crate) fn note_unsynced_log(&self, flag: &Arc<AtomicBool>) {
-        let mut unsynced = self.unsynced_logs.lock();
-        if unsynced.len().is_power_of_two() {
-            unsynced.retain(|log| log.strong_count() > 0);
-        }
-        unsynced.push(Arc::downgrade(flag));
     }
 
     /// Takes the directory offline and reports that once. May wait for the disk.

@@ -13,7 +13,9 @@ use millrace_host::encryption::{DirectoryKeys, KEYS_FILES, KeysFileError, Master
 
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::journal::{self, Cache};
+use millrace_host::disk::Cache;
+
+use crate::journal;
 use crate::meta::MetaProperties;
 use crate::names::{LOCK, META_PROPERTIES};
 

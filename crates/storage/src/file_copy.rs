@@ -1,13 +1,14 @@
 //! Copies the files of a log to another directory, piece by piece.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
 
-use crate::error::{IfExists, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::file_syncs::{BACKGROUND_GROUP, FileSyncs, unless_gone};
 use crate::files::Folder;
 use crate::names::{self, FileKind, MANIFEST};
 use crate::open_files::SegmentNumber;
@@ -20,20 +21,41 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The copy of a log, as far as it is made.
 pub(crate) struct LogCopy {
     pub(crate) target: Arc<Folder>,
-    /// For each file name, the segment that it was copied from and the number of copied bytes. They
-    /// do not count for another segment of the same name.
-    copied: BTreeMap<String, (SegmentNumber, u64)>,
+    /// What was copied to each file name.
+    copied: BTreeMap<String, CopiedFile>,
+    /// The names of the files that have changed since the last sync.
+    unsynced: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy)]
+struct CopiedFile {
+    /// The bytes do not count for another segment of the same name.
+    segment: SegmentNumber,
+    /// `None` if the segment has no such file.
+    bytes: Option<u64>,
+    /// The last read has reached the end of the file.
+    is_whole: bool,
 }
 
 impl LogCopy {
     /// A copy into an empty folder.
     pub(crate) fn new(target: Arc<Folder>) -> LogCopy {
-        LogCopy { target, copied: BTreeMap::new() }
+        LogCopy { target, copied: BTreeMap::new(), unsynced: BTreeSet::new() }
+    }
+
+    fn copied(&self, segment: &SegmentFiles, kind: FileKind) -> Option<CopiedFile> {
+        let copied = self.copied.get(&names::file(segment.base, kind));
+        copied.filter(|copied| copied.segment == segment.number).copied()
     }
 
     fn copied_bytes(&self, segment: &SegmentFiles, kind: FileKind) -> u64 {
-        let copied = self.copied.get(&names::file(segment.base, kind));
-        copied.filter(|(number, _)| *number == segment.number).map_or(0, |(_, len)| *len)
+        self.copied(segment, kind).and_then(|copied| copied.bytes).unwrap_or(0)
+    }
+
+    /// Whether a file is copied up to position `upto`. `u64::MAX` means the end of a file that no longer grows.
+    pub(crate) fn has_copied(&self, segment: &SegmentFiles, kind: FileKind, upto: u64) -> bool {
+        let is_whole = self.copied(segment, kind).is_some_and(|copied| copied.is_whole);
+        (is_whole && upto == u64::MAX) || self.copied_bytes(segment, kind) >= upto
     }
 
     /// Bytes of batches in these segments that are not copied yet.
@@ -52,30 +74,37 @@ impl LogCopy {
         upto: u64,
     ) -> Result<u64, StorageError> {
         let from = self.copied_bytes(segment, kind);
-        if from >= upto {
-            return Ok(0);
-        }
-        let piece = match segment.read_uncached(kind, |file| read_piece(file, from, upto)) {
-            Err(StorageError::Replaced) => None,
-            piece => piece.if_exists()?,
-        };
-        let Some(piece) = piece.filter(|piece| !piece.is_empty()) else { return Ok(0) };
-        let len = piece.len() as u64;
+        let piece = unless_gone(segment.read_uncached(kind, |file| read_piece(file, from, upto)))?;
         let name = names::file(segment.base, kind);
+        let len = piece.as_ref().map(|piece| piece.len() as u64);
         // If the write fails, the file is neither the earlier copy nor this one.
         self.copied.remove(&name);
-        self.target.open(&name, OpenMode::Create)?.write_at(piece.into(), from)?;
-        self.copied.insert(name, (segment.number, from + len));
-        Ok(len)
+        if let Some(piece) = piece {
+            self.write(&name, piece, from)?;
+        }
+        let bytes = len.map(|len| from + len);
+        let is_whole = len.is_none_or(|len| len < PIECE_BYTES as u64);
+        self.copied.insert(name, CopiedFile { segment: segment.number, bytes, is_whole });
+        Ok(len.unwrap_or(0))
     }
 
-    /// Syncs what is copied so far.
-    pub(crate) fn sync(&self) -> Result<(), StorageError> {
-        self.target.sync_named(&Vec::from_iter(self.copied.keys().cloned()))
+    /// Makes `piece` the end of a copied file, from position `at` on.
+    fn write(&mut self, name: &str, piece: Vec<u8>, at: u64) -> Result<(), StorageError> {
+        self.unsynced.insert(name.to_owned());
+        self.target.write_from(name, at, piece.into()).map(drop)
     }
 
-    /// Completes the copy of a log with these segments: copies what is missing, removes other files,
-    /// and syncs all. It gets a manifest of its own. Only the writer calls this, so the log does not change.
+    /// Syncs the files that have changed since the last call.
+    pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
+        let mut syncs = FileSyncs::default();
+        for name in std::mem::take(&mut self.unsynced) {
+            syncs.add_file(&self.target, name);
+        }
+        syncs.run(&*self.target.disk, BACKGROUND_GROUP)
+    }
+
+    /// Completes the copy of a frozen log with these segments: copies what is missing, removes other files, and syncs
+    /// the changed ones. The caller adds a manifest, and syncs the names.
     pub(crate) fn complete(
         &mut self,
         source: &Folder,
@@ -91,24 +120,32 @@ impl LogCopy {
         for name in &names {
             let copied = names::parse_file(name).and_then(|(base, kind)| {
                 let place = segments.binary_search_by_key(&base, SegmentView::base).ok()?;
-                Some(self.copied_bytes(&segments[place].files, kind))
+                Some((kind, self.copied(&segments[place].files, kind)?.bytes?))
             });
-            let mut len = copied.unwrap_or(0);
-            let original = source.open(name, OpenMode::Read)?;
-            let copy = self.target.open(name, OpenMode::Create)?;
-            loop {
-                let piece = original.read(|file| read_piece(file, len, u64::MAX))?;
-                if piece.is_empty() {
-                    break;
-                }
-                let at = len;
-                len += piece.len() as u64;
-                copy.write_at(piece.into(), at)?;
+            let path = source.path.join(name);
+            let length = source.disk.stat(&path).doing("reading", &path).if_exists()?;
+            match copied {
+                Some((_, bytes)) if length.is_some_and(|(length, _)| length == bytes) => {}
+                Some((FileKind::Log, bytes)) => self.copy_rest(source, name, bytes)?,
+                // Only batches are never written again.
+                _ => self.copy_rest(source, name, 0)?,
             }
-            copy.set_len(len)?;
-            copy.sync()?;
         }
-        self.target.sync()
+        self.sync()
+    }
+
+    fn copy_rest(&mut self, source: &Folder, name: &str, from: u64) -> Result<(), StorageError> {
+        let original = source.open(name, OpenMode::Read)?;
+        let mut at = from;
+        loop {
+            let piece = original.read(|file| read_piece(file, at, u64::MAX))?;
+            let len = piece.len();
+            self.write(name, piece, at)?;
+            at += len as u64;
+            if len < PIECE_BYTES {
+                return Ok(());
+            }
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::names::{self, FileKind};
-use crate::sync_turns::SyncTurns;
+use crate::sync_turns::{SyncTurns, failed_sync};
 
 /// A directory of the file system, usually that of one partition.
 pub(crate) struct Folder {
@@ -23,6 +23,8 @@ pub(crate) struct Folder {
     usage: RwLock<Usage>,
     /// Group commits, removals and checkpoints sync the folder of a log from their own threads.
     syncs: SyncTurns,
+    /// The writer syncs the manifest for a roll while a group commit may be syncing the folder.
+    manifest_syncs: SyncTurns,
     /// Removals and tiers sync snapshots. No commit waits for that.
     snapshot_syncs: SyncTurns,
 }
@@ -43,8 +45,14 @@ pub(crate) struct NamedFile {
 
 impl Folder {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Folder {
-        let (syncs, snapshot_syncs) = Default::default();
-        Folder { disk, path, usage: RwLock::new(Usage::InUse), syncs, snapshot_syncs }
+        Folder {
+            disk,
+            path,
+            usage: RwLock::new(Usage::InUse),
+            syncs: SyncTurns::default(),
+            manifest_syncs: SyncTurns::default(),
+            snapshot_syncs: SyncTurns::default(),
+        }
     }
 
     /// Ends the use of the folder, before it is renamed. Waits for calls that are under way. Later
@@ -171,38 +179,38 @@ impl Folder {
         self.syncs.run(&self.path, || folder.sync())
     }
 
-    /// Fails if a sync of the folder has failed. A sync of the file system may not tell that.
-    pub(crate) fn check_syncs(&self) -> Result<(), StorageError> {
-        self.syncs.check()
+    /// Runs a step of the sync of the file `name`. If other threads sync that file too, they take turns.
+    pub(crate) fn in_turn(
+        &self,
+        name: &str,
+        step: impl FnOnce() -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        let step = || step().map_err(|error| failed_sync(&self.path.join(name), error));
+        match names::parse_file(name) {
+            Some((_, FileKind::Snapshot)) => self.snapshot_syncs.run_steps(step),
+            None if name == names::MANIFEST => self.manifest_syncs.run_steps(step),
+            _ => step(),
+        }
     }
 
     /// Syncs the manifest, if it exists.
     pub(crate) fn sync_manifest(&self) -> Result<(), StorageError> {
-        let Some(file) = self.open(names::MANIFEST, OpenMode::Read).if_exists()? else {
-            return Ok(());
-        };
-        self.syncs.run(&file.path, || file.handle.sync_data())
+        self.sync_file(names::MANIFEST)
     }
 
     /// Syncs the producer snapshot of a segment, if it exists.
     pub(crate) fn sync_snapshot(&self, base: Offset) -> Result<(), StorageError> {
-        let Some(file) = self.reader(base, FileKind::Snapshot).if_exists()? else { return Ok(()) };
-        self.snapshot_syncs.run(&file.path, || file.handle.sync_data())
+        self.sync_file(&names::file(base, FileKind::Snapshot))
     }
 
-    /// Syncs the files with these names.
-    pub(crate) fn sync_named(&self, names: &[String]) -> Result<(), StorageError> {
-        names.iter().try_for_each(|name| self.open(name, OpenMode::ReadWrite)?.sync())
+    fn sync_file(&self, name: &str) -> Result<(), StorageError> {
+        let Some(file) = self.open(name, OpenMode::Read).if_exists()? else { return Ok(()) };
+        self.in_turn(name, || file.handle.sync_data())
     }
 
     /// Syncs these files of a segment, as far as they exist.
     pub(crate) fn sync_files(&self, base: Offset, kinds: &[FileKind]) -> Result<(), StorageError> {
-        for kind in kinds {
-            if let Some(file) = self.reader(base, *kind).if_exists()? {
-                file.sync()?;
-            }
-        }
-        Ok(())
+        kinds.iter().try_for_each(|kind| self.sync_file(&names::file(base, *kind)))
     }
 }
 

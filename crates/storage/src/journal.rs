@@ -1,4 +1,4 @@
-//! The journal of a log directory. It makes small writes to many logs durable with one sync.
+//! The journal of a log directory. It makes small writes to any number of logs durable with one round trip to the disk.
 //!
 //! The writer writes each batch into its segment as always. In place of syncing each of those segments, a group
 //! commit writes one frame with all their new bytes into the journal, and syncs that. After a power cut, [`replay`]
@@ -14,31 +14,24 @@
 //! - Batches in the journal are durable, but not *synced*: no manifest counts on them.
 
 mod codec;
+mod file;
 mod replay;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use bytes::Bytes;
 use millrace_host::Mutex;
-use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
 use crate::agenda::LogRef;
 use crate::error::StorageError;
-use crate::files::{Folder, NamedFile};
+use crate::files::Folder;
 use crate::names::JOURNAL_FILES;
 use crate::segment_files::SegmentFiles;
+use file::{Afterwards, JournalFile};
 
 pub use codec::{JournalEntry, entries};
-pub(crate) use replay::{Cache, replay};
-
-/// A log with so many bytes in a round syncs its segment. Writing them twice would cost more than the sync.
-pub(crate) const MAX_LOG_BYTES: usize = 64 << 10;
-
-/// The most bytes of one frame. Beside more bytes, the cost of a sync for each file hardly counts.
-const MAX_FRAME_BYTES: usize = 4 << 20;
+pub(crate) use replay::replay;
 
 /// The largest size of one file, which bounds what a start reads.
 const MAX_FILE_BYTES: u64 = 512 << 20;
@@ -86,22 +79,12 @@ pub(crate) struct Journal {
     /// The file that takes frames. Held during a write and its sync.
     current: Mutex<JournalFile>,
     other: Mutex<JournalFile>,
-    /// The number of logs in both files. A log in both counts twice.
-    logs: AtomicUsize,
-    /// The number of logs in all frames since the last sync of the file system.
-    recent_logs: AtomicUsize,
-    /// The files have changed places since the last call of [`Journal::empty_if_quiet`].
+    /// The bytes that the current file can still take. The writer reads this while a commit holds the file.
+    bytes_left: AtomicU64,
+    /// The other file waits for its checkpoint.
+    is_other_in_use: AtomicBool,
+    /// The files have changed places since the last call of [`Journal::clear_if_quiet`].
     has_switched: AtomicBool,
-}
-
-struct JournalFile {
-    name: &'static str,
-    /// `None` until the first frame after a checkpoint. So a file that another program has removed is created again.
-    file: Option<NamedFile>,
-    /// Where the next frame goes.
-    position: u64,
-    /// The logs that need the frames of this file, by their numbers.
-    logs: BTreeMap<u64, JournaledLog>,
 }
 
 /// A log whose segment may lack batches after a power cut.
@@ -114,55 +97,21 @@ pub(crate) struct JournaledLog {
     pub(crate) end: Offset,
 }
 
-/// What a checkpoint does with the file that it frees.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Afterwards {
-    Reuse,
-    Remove,
-}
-
-impl JournalFile {
-    fn missing(name: &'static str) -> Mutex<JournalFile> {
-        Mutex::new(JournalFile { name, file: None, position: 0, logs: BTreeMap::new() })
-    }
-
-    /// Writes and syncs a frame. A file grows with its first frames, so that a start writes nothing in advance.
-    fn append(
-        &mut self,
-        root: &Folder,
-        directory: &impl JournalOwner,
-        frame: Bytes,
-    ) -> Result<(), StorageError> {
-        let file = match &mut self.file {
-            Some(file) => file,
-            missing => {
-                let file = missing.insert(root.open(self.name, OpenMode::Create)?);
-                directory.sync_names()?;
-                file
-            }
-        };
-        let bytes = frame.len() as u64;
-        file.write_at(frame, self.position)?;
-        // The frame may be lost even if the error says only that the disk is full.
-        file.sync().inspect_err(|error| directory.fail(error))?;
-        self.position += bytes;
-        Ok(())
-    }
-}
-
 impl Journal {
     /// A journal of at most `bytes` in both files together. [`replay`] must remove the files of an earlier run
     /// before any other call. A directory whose replay fails is not used at all.
     pub(crate) fn new(root: Folder, bytes: u64) -> Journal {
-        let [current, other] = JOURNAL_FILES.map(JournalFile::missing);
+        let file_bytes = (bytes / 2).min(MAX_FILE_BYTES);
+        let missing = |name| Mutex::new(JournalFile::missing(name, file_bytes));
+        let [current, other] = JOURNAL_FILES.map(missing);
         Journal {
             root,
-            file_bytes: (bytes / 2).min(MAX_FILE_BYTES),
+            file_bytes,
             turn: Mutex::default(),
             current,
             other,
-            logs: AtomicUsize::new(0),
-            recent_logs: AtomicUsize::new(0),
+            bytes_left: AtomicU64::new(file_bytes),
+            is_other_in_use: AtomicBool::new(false),
             has_switched: AtomicBool::new(false),
         }
     }
@@ -171,20 +120,16 @@ impl Journal {
         self.file_bytes > 0
     }
 
-    /// About how many segments a sync of the file system would have to write for the journal.
-    pub(crate) fn unsynced_logs(&self) -> usize {
-        self.logs.load(Ordering::Relaxed).min(self.recent_logs.load(Ordering::Relaxed))
-    }
-
-    /// A sync of the file system begins, which writes all segments.
-    pub(crate) fn note_file_system_sync(&self) {
-        self.recent_logs.store(0, Ordering::Relaxed);
-    }
-
-    /// Whether the journal may be used while so many bytes are free. It must not take the room that the logs need,
-    /// or that its own replay needs.
-    pub(crate) fn fits_into(&self, free_bytes: u64) -> bool {
-        free_bytes >= 2 * JOURNAL_FILES.len() as u64 * self.file_bytes
+    /// The size of the largest frame that the journal can take now, while the disk has `spare_bytes` beyond its
+    /// reserve. The journal must not take the space that the logs need, or that its own replay needs.
+    pub(crate) fn room(&self, spare_bytes: u64) -> u64 {
+        if spare_bytes < 2 * JOURNAL_FILES.len() as u64 * self.file_bytes {
+            0
+        } else if self.is_other_in_use.load(Ordering::Relaxed) {
+            self.bytes_left.load(Ordering::Relaxed)
+        } else {
+            self.file_bytes
+        }
     }
 
     /// Makes the `entries` of these `logs` durable if there is room for them. One call runs at a time.
@@ -194,9 +139,6 @@ impl Journal {
         entries: Vec<JournalEntry>,
         logs: Vec<JournaledLog>,
     ) -> Result<Journaled, StorageError> {
-        if entries.iter().map(|entry| entry.batches.len()).sum::<usize>() > MAX_FRAME_BYTES {
-            return Ok(Journaled::No);
-        }
         let frame = codec::encode(entries);
         let bytes = frame.len() as u64;
         let mut current = self.current.lock();
@@ -207,14 +149,12 @@ impl Journal {
         self.has_switched.fetch_or(is_full, Ordering::Relaxed);
         match current.append(&self.root, directory, frame) {
             Ok(()) => {}
-            // After a switch, the next call of `empty_if_quiet` that finds no further one frees the full file.
+            // After a switch, the next call of `clear_if_quiet` that finds no further one frees the full file.
             Err(StorageError::NoSpace) => return Ok(Journaled::No),
             Err(error) => return Err(error),
         }
-        self.recent_logs.fetch_add(logs.len(), Ordering::Relaxed);
-        let before = current.logs.len();
+        self.bytes_left.store(self.file_bytes - current.position, Ordering::Relaxed);
         current.logs.extend(logs.into_iter().map(|log| (log.number, log)));
-        self.logs.fetch_add(current.logs.len() - before, Ordering::Relaxed);
         Ok(if is_full { Journaled::AndSwitched } else { Journaled::Yes })
     }
 
@@ -225,6 +165,8 @@ impl Journal {
         if is_free {
             std::mem::swap(current, &mut other);
             current.position = 0;
+            self.bytes_left.store(self.file_bytes, Ordering::Relaxed);
+            self.is_other_in_use.store(!other.logs.is_empty(), Ordering::Relaxed);
         }
         is_free
     }
@@ -238,21 +180,29 @@ impl Journal {
     /// Removes every frame that was written before this call. The caller syncs the names if it must. Waits for
     /// the disk.
     pub(crate) fn empty(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
-        let _turn = self.turn.lock();
-        self.free_other(directory, Afterwards::Remove)?;
-        // This fails only if a commit has just done the same.
-        self.switch(&mut self.current.lock());
-        self.free_other(directory, Afterwards::Remove)
+        self.free_both(directory, Afterwards::Remove)
     }
 
-    /// Empties the journal unless commits are overwriting it anyway. So a record that is deleted from its log does
+    /// Clears the journal unless commits are overwriting it anyway. So a record that is deleted from its log does
     /// not stay here, and rows catch up with the batches. Waits for the disk.
-    pub(crate) fn empty_if_quiet(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
+    pub(crate) fn clear_if_quiet(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
         if self.has_switched.swap(false, Ordering::Relaxed) {
             Ok(())
         } else {
-            self.empty(directory)
+            self.free_both(directory, Afterwards::Clear)
         }
+    }
+
+    fn free_both(
+        &self,
+        directory: &impl JournalOwner,
+        then: Afterwards,
+    ) -> Result<(), StorageError> {
+        let _turn = self.turn.lock();
+        self.free_other(directory, then)?;
+        // This fails only if a commit has just done the same.
+        self.switch(&mut self.current.lock());
+        self.free_other(directory, then)
     }
 
     /// The caller has the turn.
@@ -269,19 +219,8 @@ impl Journal {
             directory.sync_segments(&logs)?;
             other = self.other.lock();
             other.logs.clear();
-            self.logs.fetch_sub(logs.len(), Ordering::Relaxed);
+            self.is_other_in_use.store(false, Ordering::Relaxed);
         }
-        if let Some(file) = other.file.take() {
-            // Otherwise records of an earlier round through the file could stay at its end for long.
-            match file.set_len(other.position) {
-                // btrfs needs free space for this. The old frames then stay until the file is removed.
-                Ok(()) | Err(StorageError::NoSpace) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if then == Afterwards::Remove && self.root.disk.exists(&self.root.path.join(other.name)) {
-            self.root.remove(other.name)?;
-        }
-        Ok(())
+        other.free(&self.root, then)
     }
 }

@@ -19,32 +19,35 @@
 //! The writer owns the files of a log; `OWNERSHIP.md` has the rules for all other threads.
 //!
 //! **Invariants**
-//! - The tail holds all batches that are not in a file yet. A batch in the tail is never read from
-//!   a file.
-//! - `durable_end <= written_end <= log_end`, and `synced_end <= durable_end`. The last two differ
-//!   under page-cache durability, and while batches are durable in the journal only. Both are
-//!   lowered before a truncation or a restart changes a file.
+//!
+//! `log/invariants.rs` asserts the first four where the state changes, also in release builds. Each of the others names
+//! its check. The simulation runs with all of them.
+//!
+//! - The tail holds all batches that are not in a file yet. Only written batches are read from a file.
+//! - `synced_end <= durable_end <= written_end <= log_end`. The first two differ under page-cache
+//!   durability, and while batches are durable in the journal only. Both are lowered before a
+//!   truncation or a restart changes a file.
 //! - A manifest or a row calls only synced batches synced. Both are lowered, durably, before a
 //!   truncation changes a file.
+//! - A closed segment ends where the next one begins, also after compaction, unless the manifest
+//!   records the gap. Any other gap between segments is damage.
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk
-//!   is not a failure: its writes wait until there is space.
-//! - A closed segment ends where the next one begins, also after compaction. Any other gap between
-//!   segments is damage, until it is accepted as a [`Loss`].
+//!   is not a failure: its writes wait until there is space. Every report passes through
+//!   `Directory::report_durable`, and the simulation compares the reports with the disk at each power cut.
 //! - No reader gets a batch that is known to be damaged, and followers get no batch without a check
-//!   of its checksum.
+//!   of its checksum. A development build checks the result of each verified read again.
 //! - The last stable offset and the aborted transactions follow from the batches and the high
-//!   watermark alone, so leader and followers agree on them.
+//!   watermark alone, so leader and followers agree on them. The simulation's invariants of transactions check that.
 //! - No thread that serves sockets waits for a disk: disk access runs on workers or in
-//!   `Tasks::blocking`.
+//!   `Tasks::blocking`. The simulation fails at a disk call outside of such a job.
 //! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and the replica table
-//!   are checked, and made anew if they are wrong.
+//!   are checked, and rebuilt if they are wrong. The simulation's runs with a wrong node flip such bits.
 
 mod agenda;
 mod batch;
 mod checked_batches;
 mod checkpoints;
 mod cleaner;
-mod closed_unsynced;
 mod damaged_ranges;
 mod directory;
 pub mod encryption;
@@ -53,6 +56,7 @@ mod erasures;
 mod error;
 mod file_copy;
 mod file_range;
+mod file_syncs;
 mod files;
 mod index;
 pub mod inspect;

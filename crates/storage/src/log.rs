@@ -9,6 +9,7 @@ mod by_key;
 mod disk_read;
 mod erased;
 mod foreign;
+pub(crate) mod invariants;
 pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
@@ -53,6 +54,7 @@ use crate::writer::{Job, Reply, Restart};
 pub use by_key::{LogSearch, look_up};
 pub(crate) use disk_read::DiskRead;
 pub use lookup::TimestampLookup;
+pub(crate) use manifest::Announce;
 pub(crate) use segment_search::SegmentSearch;
 pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
 pub use tiers::{History, LocalSegment};
@@ -418,6 +420,8 @@ impl Log {
             Some(run) => upper.min(run.from),
             None => upper,
         };
+        let is_written = from < state.written_end || state.mode != LogMode::Open;
+        assert!(is_written, "only written batches are read from a file");
         let search = SegmentSearch::below(&state, from, upper);
         let read =
             DiskRead { log: self.arc(), search, max_bytes, upper, at_least_one, room: usize::MAX };
@@ -507,13 +511,34 @@ impl Log {
         job: impl FnOnce(Reply<()>) -> Job,
     ) -> Result<(), StorageError> {
         let (reply, done) = oneshot::channel();
-        {
-            let mut state = self.state();
-            self.check_changeable(&state)?;
-            state.mode = mode;
-            self.submit(job(reply));
-        }
+        self.begin_change(mode, job(reply))?;
         done.await.unwrap_or_else(|_| self.directory().writer_gone())
+    }
+
+    /// Refuses appends from now on, and submits `job`. [`Log::reopen`] ends the change.
+    pub(crate) fn begin_change(&self, mode: LogMode, job: Job) -> Result<(), StorageError> {
+        let mut state = self.state();
+        self.check_changeable(&state)?;
+        state.mode = mode;
+        self.submit(job);
+        Ok(())
+    }
+
+    /// Allows appends again after a [`Log::change`].
+    pub(crate) fn reopen(&self) {
+        let mut state = self.state();
+        if matches!(state.mode, LogMode::Changing | LogMode::Moving) {
+            state.mode = LogMode::Open;
+            // The periodic tasks have left the log out meanwhile.
+            self.note_change();
+            if state.log_start > state.durable_log_start {
+                self.directory().ask_for_checkpoint();
+            }
+            self.remove_deleted_segments(&state);
+        }
+        if !self.is_offline() && state.mode != LogMode::Deleted {
+            state.validate();
+        }
     }
 
     fn check_changeable(&self, state: &LogState) -> Result<(), StorageError> {

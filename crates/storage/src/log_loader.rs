@@ -21,7 +21,7 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId};
 
 use crate::directory::Directory;
 use crate::epochs::Epochs;
-use crate::error::{IfExists, IoContext, StorageError};
+use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::legacy;
 use crate::log::LogState;
@@ -43,8 +43,6 @@ pub(crate) struct LoadParams {
     pub(crate) directory: Arc<Directory>,
     /// All files were complete and synced, by a clean shutdown or because the log fell asleep.
     pub(crate) clean: bool,
-    /// Bytes of the logs may be in the page cache only.
-    pub(crate) maybe_unsynced: bool,
     pub(crate) settings: Arc<LogSettings>,
     pub(crate) progress: RecoveryProgress,
 }
@@ -88,8 +86,7 @@ impl LoadParams {
     pub(crate) fn new(directory: Arc<Directory>, clean: bool, logs: usize) -> LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
-        let maybe_unsynced = directory.maybe_unsynced;
-        LoadParams { directory, clean, maybe_unsynced, settings, progress }
+        LoadParams { directory, clean, settings, progress }
     }
 }
 
@@ -316,19 +313,15 @@ impl LogLoader<'_> {
     fn size(&self, files: &SegmentFiles) -> Result<u64, StorageError> {
         let open = files.open_uncached(FileKind::Log, OpenMode::Read);
         let Some(file) = open.if_exists()? else { return Ok(0) };
-        if self.params.maybe_unsynced {
-            let synced = file.sync_data().and_then(|()| file.drop_cache());
-            synced.doing("syncing", &files.path(FileKind::Log))?;
-        }
         files.checked(FileKind::Log, file.len())
     }
 }
 
-/// About the bytes that must be scanned after a crash: all segments from the one that holds `synced_end` on.
-pub(crate) fn unflushed_bytes(folder: &Folder, synced_end: Offset) -> Result<u64, StorageError> {
-    let bases = names::bases(&folder.list()?, FileKind::Log);
+/// The names of the segments that a crash may have torn: all from the one that holds `synced_end` on.
+pub(crate) fn unflushed_segments(names: &[String], synced_end: Offset) -> Vec<String> {
+    let bases = names::bases(names, FileKind::Log);
     let unflushed = bases.iter().skip(floor(&bases, synced_end));
-    unflushed.map(|base| folder.reader(*base, FileKind::Log)?.len()).sum()
+    unflushed.map(|base| names::file(*base, FileKind::Log)).collect()
 }
 
 /// The index in `bases` of the segment that holds `offset`.

@@ -3,6 +3,7 @@
 //! A batch names no partition, and its checksum covers neither its offset nor its leader epoch. So segment files
 //! cannot show whether they are the ones that this log wrote. The manifest says what each of them must contain.
 
+pub(crate) mod change;
 pub(crate) mod codec;
 pub(crate) mod file;
 
@@ -207,6 +208,11 @@ impl SegmentEntry {
         if self.newest() != current {
             self.announced.push(current);
         }
+        self.confirm(synced_end);
+    }
+
+    /// Makes the last announced prefix that ends at or before `synced_end` the synced one.
+    pub(crate) fn confirm(&mut self, synced_end: Offset) {
         let count = self.announced.partition_point(|prefix| prefix.batches.end <= synced_end);
         if let Some(synced) = self.announced.drain(..count).next_back() {
             self.synced = synced;

@@ -104,10 +104,12 @@ impl ReadPlan {
             let load = move || Ok(read.load_verified()?.parts.pop());
             return without_erased(tasks, erasing, load).await.map(Loaded::in_memory);
         }
-        match read.load_verified_from_page_cache() {
-            Some(loaded) => Ok(loaded),
-            None => tasks.blocking(move || read.load_verified()).await,
-        }
+        let loaded = match read.load_verified_from_page_cache() {
+            Some(loaded) => loaded,
+            None => tasks.blocking(move || read.load_verified()).await?,
+        };
+        crate::log::invariants::check_verified(&loaded.parts);
+        Ok(loaded)
     }
 
     /// Like [`ReadPlan::load_verified`], on a thread that may wait for the disk.

@@ -6,6 +6,7 @@
 //! [`StorageError::Replaced`].
 
 mod key_index;
+mod unsynced;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,9 @@ use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
 use crate::names::{self, FileKind};
 use crate::open_files::{FileKey, OpenFiles, SegmentNumber};
+use crate::sync_turns::SyncTurns;
 pub(crate) use key_index::{IndexFile, KeyIndex};
+use unsynced::UnsyncedBatches;
 
 /// Open files by kind.
 pub(crate) type Handles = Vec<(FileKind, Arc<dyn DiskFile>)>;
@@ -34,6 +37,9 @@ pub(crate) struct SegmentFiles {
     retired: AtomicBool,
     /// The files of a compacted segment, until they have their final names.
     unnamed: Mutex<Handles>,
+    unsynced: Mutex<Option<Box<UnsyncedBatches>>>,
+    /// Group commits and checkpoints sync the batches from their own threads.
+    syncs: SyncTurns,
     /// The key index, once it is needed.
     pub(crate) key_index: Mutex<Option<Arc<KeyIndex>>>,
 }
@@ -48,6 +54,8 @@ impl SegmentFiles {
             cache,
             retired: AtomicBool::new(false),
             unnamed: Mutex::default(),
+            unsynced: Mutex::default(),
+            syncs: SyncTurns::default(),
             key_index: Mutex::default(),
         })
     }

@@ -280,7 +280,7 @@ pub struct StoreOptions {
     pub key_cache_bytes: usize,
     /// Files of segments that stay open while they are not used, for all logs together.
     pub max_open_files: usize,
-    /// The most unsynced files that one round of a directory's writer keeps open.
+    /// The most files that are opened to be synced together.
     pub max_dirty_files: usize,
     /// Counts the producers of all logs. While it is nearly used up, they expire sooner.
     pub producer_memory: Arc<Budget>,

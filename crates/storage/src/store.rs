@@ -47,6 +47,9 @@ use awaiting_space::LogsAwaitingSpace;
 use making::{CreateLog, MakerJob, Makers, Reservation};
 use namesakes::Leaving;
 
+/// How often a shutdown checks whether the last step of a move has ended.
+const CHANGE_POLL: std::time::Duration = std::time::Duration::from_millis(1);
+
 /// All logs of one broker; cheap to clone.
 #[derive(Clone)]
 pub struct Store(Arc<StoreInner>);
@@ -395,6 +398,7 @@ impl Store {
                 // A failed directory is reported below.
                 let _ = open.ask(Job::Barrier).await;
             }
+            tokio::time::sleep(CHANGE_POLL).await;
         }
         let mut first_error = Ok(());
         for open in &self.0.directories {
@@ -493,7 +497,6 @@ fn export(directory: &Directory, epoch: BrokerEpoch) -> Result<(), StorageError>
         root: context.folder(&directory.path),
         rows,
         runs: &context.options.runs,
-        can_sync_all: directory.can_sync_all,
     };
     legacy::export::run(closed, epoch, context.host.clock.wall())
 }

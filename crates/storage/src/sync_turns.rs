@@ -14,32 +14,40 @@ use crate::error::StorageError;
 /// Runs syncs one at a time. After one has failed, all later ones fail too.
 #[derive(Default)]
 pub(crate) struct SyncTurns {
-    failure: Mutex<Option<StorageError>>,
+    failure: Mutex<Option<Box<StorageError>>>,
 }
 
 impl SyncTurns {
     /// Waits for the sync under way. Then runs `sync` of `path`, or returns the earlier failure.
-    ///
-    /// Every error counts as a failure of the disk: the bytes may be lost even if it says only that the disk is full.
     pub(crate) fn run(
         &self,
         path: &Path,
         sync: impl FnOnce() -> io::Result<()>,
     ) -> Result<(), StorageError> {
+        self.run_steps(|| sync().map_err(|source| failed_sync(path, source)))
+    }
+
+    /// Like [`SyncTurns::run`], for a sync of several steps.
+    pub(crate) fn run_steps(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let mut failure = self.failure.lock();
         if failure.is_none() {
-            *failure = sync().err().map(|source| StorageError::Io {
-                what: format!("syncing {}", path.display()),
-                source: Arc::new(source),
-            });
+            *failure = sync().err().map(Box::new);
         }
-        failure.clone().map_or(Ok(()), Err)
+        failure.as_deref().cloned().map_or(Ok(()), Err)
     }
 
     /// Waits for the sync under way, and fails if any has failed. For a caller that has synced the same bytes in another way.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.failure.lock().clone().map_or(Ok(()), Err)
+        self.run_steps(|| Ok(()))
     }
+}
+
+/// Every error of a sync counts as a failure of the disk: the bytes may be lost even if it says only that the disk is full.
+pub(crate) fn failed_sync(path: &Path, source: io::Error) -> StorageError {
+    StorageError::Io { what: format!("syncing {}", path.display()), source: Arc::new(source) }
 }
 
 #[cfg(test)]

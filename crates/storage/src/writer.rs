@@ -1,28 +1,27 @@
 //! The writer of a log directory. It writes the queued batches of all logs and makes them durable
 //! in one group commit.
 //!
-//! A round takes everything that is queued, writes the batches of each segment with one vectored
-//! write, syncs the files, and reports the progress once. Meanwhile the next round gathers, so a
-//! group commit covers more batches when the load is higher. Under a heavy load another thread syncs
-//! a round while the writer writes the next ones; see `syncs`. Small writes to several logs share one
-//! sync of the [journal](crate::journal).
+//! A round takes everything that is queued, and has `plan` decide how it becomes durable. It then writes the batches
+//! of each segment with one vectored write, syncs the files or the [journal](crate::journal), and reports the progress
+//! once. Meanwhile the next round gathers, so a group commit covers more batches when the load is higher. Under a heavy
+//! load another thread syncs a round while the writer writes the next ones; see `syncs`.
 
 mod close;
 mod commit;
 mod control;
+mod eviction;
+mod plan;
 mod prepare;
 mod relocate;
 mod remove;
-
 mod replace;
 mod syncs;
 mod writeback;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_host::Worker;
@@ -33,10 +32,10 @@ use tokio::time::Instant;
 use crate::directory::{Directory, StoreContext};
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
-use crate::segment_files::SegmentFiles;
 use crate::space;
 
-use syncs::{DirtyFiles, Syncs};
+use eviction::Evictable;
+use syncs::Syncs;
 use writeback::Writeback;
 
 pub(crate) use control::{Restart, first_dropped};
@@ -45,6 +44,9 @@ pub(crate) use replace::{Replacement, remove_cleaned};
 
 /// Time between two measurements of free space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The most segments that one job removes or replaces. Each takes a few renames, for which all logs of the directory wait.
+pub(crate) const MAX_SEGMENTS_IN_A_JOB: usize = 64;
 
 /// Receives the result of a job.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
@@ -66,9 +68,10 @@ pub(crate) enum Job {
     /// Replace segments by a compacted one. The reply is the log's new generation, or `Replaced` if
     /// the log changed meanwhile.
     Replace(Box<Replacement>, Reply<u64>),
-    /// Move a log, which is in `LogMode::Moving`, to another directory, durably. The reply is
-    /// `Busy` if too much of the log changed since it was copied.
-    Relocate(Box<Relocation>, Reply<()>),
+    /// Write the indexes of a log, which is in `LogMode::Moving`. Its files then stay as they are.
+    Freeze(Arc<Log>, Reply<()>),
+    /// Switch a frozen log to its complete copy in another directory. The reply is the new path of the old folder.
+    Relocate(Box<Relocation>, Reply<PathBuf>),
     /// Give the folder of a log, which is in `LogMode::Deleted`, this name. The reply is its path.
     Retire(Arc<Log>, String, Reply<PathBuf>),
     /// Complete and sync the files of an idle log, which stays usable.
@@ -89,6 +92,7 @@ impl Job {
             | Job::Truncate(log, ..)
             | Job::Restart(log, ..)
             | Job::RemoveDeleted(log, _)
+            | Job::Freeze(log, _)
             | Job::Prepare(log, _)
             | Job::Release(log)
             | Job::Retire(log, ..) => Some(log),
@@ -101,9 +105,6 @@ impl Job {
 pub(crate) struct Writer {
     context: Arc<StoreContext>,
     directory: Arc<Directory>,
-    /// Segment files with unsynced bytes that no group commit has taken. They stay open until they
-    /// are synced, unless they are too many: closing a file loses its pending write error.
-    dirty: DirtyFiles,
     /// The group commits of written rounds. They must finish before the writer changes a file other
     /// than by appending, or syncs one itself.
     syncs: Syncs,
@@ -111,8 +112,6 @@ pub(crate) struct Writer {
     stalled: BTreeMap<u64, Arc<Log>>,
     /// A round is under way.
     busy: bool,
-    /// The writes of this round that have passed by the page cache.
-    uncached_writes: usize,
     checked_space_at: Option<Instant>,
     /// Paces the way of written batches to the disk, and releases replicated ones from the page cache.
     writeback: Writeback,
@@ -120,14 +119,6 @@ pub(crate) struct Writer {
     evictable: VecDeque<Evictable>,
     /// Syncs the logs that are prepared for sleep.
     sleep_syncer: Worker<Vec<prepare::Preparation>>,
-}
-
-/// Batches that may leave a log's tail.
-struct Evictable {
-    log: Weak<Log>,
-    /// The offset that follows the batches.
-    end: Offset,
-    since: Instant,
 }
 
 impl Writer {
@@ -147,10 +138,8 @@ impl Writer {
             sleep_syncer: prepare::start_syncer(directory.clone()),
             syncs: Syncs::start(directory.clone()),
             directory,
-            dirty: Default::default(),
             stalled: Default::default(),
             busy: false,
-            uncached_writes: 0,
             checked_space_at: None,
             writeback,
             evictable: Default::default(),
@@ -238,6 +227,7 @@ impl Writer {
                 }
                 let _ = reply.send(done);
             }
+            Job::Freeze(log, reply) => _ = reply.send(self.freeze(&log)),
             Job::Relocate(wanted, reply) => _ = reply.send(self.relocate(*wanted)),
             Job::Retire(log, name, reply) => _ = reply.send(self.retire(&log, &name)),
             Job::Barrier(reply) => _ = reply.send(Ok(())),
@@ -263,38 +253,9 @@ impl Writer {
             Ok(()) | Err(Offline(_) | Deleted | NoSpace | DamagedBeforeCut) => {}
             Err(error) => self.directory.fail(error),
         }
-        self.reopen(log);
+        log.reopen();
         log.note_change();
         let _ = reply.send(done);
-    }
-
-    /// Allows appends again after a change.
-    fn reopen(&self, log: &Log) {
-        let mut state = log.state();
-        if matches!(state.mode, LogMode::Changing | LogMode::Moving) {
-            state.mode = LogMode::Open;
-            // The periodic tasks have left the log out meanwhile.
-            log.note_change();
-            if state.log_start > state.durable_log_start {
-                log.directory().ask_for_checkpoint();
-            }
-            log.remove_deleted_segments(&state);
-        }
-        if !self.directory.is_offline() {
-            state.validate();
-        }
-    }
-
-    /// Closes the files of a retired segment, synced or not.
-    fn close_files(&mut self, log: &Log, segment: &SegmentFiles) {
-        self.dirty.remove(&(log.number, segment.base));
-        segment.close();
-    }
-
-    /// Closes the manifest and all `segments` of a log, synced or not.
-    fn close_all_files(&mut self, log: &Log, segments: &[Arc<SegmentFiles>]) {
-        self.dirty.extract_if(dirty_keys(log), |_, _| true).for_each(drop);
-        segments.iter().for_each(|segment| segment.close());
     }
 }
 
@@ -305,14 +266,4 @@ impl Drop for Writer {
             self.directory.fail("its writer panicked");
         }
     }
-}
-
-/// The key in [`Writer::dirty`] of a log's manifest, after so many rewrites. No segment has a negative base.
-fn manifest_key(log: &Log, rewrites: u32) -> (u64, Offset) {
-    (log.number, Offset(-1 - i64::from(rewrites)))
-}
-
-/// The keys in [`Writer::dirty`] of the files of a log.
-fn dirty_keys(log: &Log) -> RangeInclusive<(u64, Offset)> {
-    (log.number, Offset(i64::MIN))..=(log.number, Offset(i64::MAX))
 }

@@ -253,7 +253,6 @@ fn a_power_cut_during_compaction_leaves_one_valid_state() {
             simulate(async {
                 let random = Random::from_seed(seed);
                 let sim = SimDisk::new(seed * 1_000 + changes);
-                sim.set_syncfs_reports_errors(seed != 1);
                 let machine = Machine::start(&sim, |_| {}).await.unwrap();
                 let mut model = Model::new();
                 machine.fill(&random, 30, &mut model).await;

@@ -152,7 +152,6 @@ impl Run {
         let durability =
             if seed.is_multiple_of(3) { Durability::PageCache } else { Durability::Fsync };
         let sim = SimDisk::new(seed);
-        sim.set_syncfs_reports_errors(seed % 5 > 1);
         Run {
             seed,
             random: Random::from_seed(seed),

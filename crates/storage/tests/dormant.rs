@@ -265,7 +265,9 @@ fn many_logs_share_the_syncs_of_sleep_and_wake_and_a_start_opens_none() {
             async move { put_to_sleep(&store, &store.log(id(index)).unwrap()).await.unwrap() }
         };
         for_all(LOGS, sleep).await;
-        assert!(machine.sim.syncs() - before <= 16, "{}", machine.sim.syncs() - before);
+        // Each log syncs two indexes, a snapshot, its manifest and its folder. The log directory's syncs are shared.
+        let shared = machine.sim.syncs() - before - 5 * LOGS as u64;
+        assert!(shared <= 16, "{shared}");
         tokio::time::sleep(A_WHILE).await;
 
         machine.sim.inject(DiskFault::permanent(DiskOperation::Open, "/t-"));

@@ -81,7 +81,6 @@ fn check(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
 impl Run {
     async fn new(seed: u64) -> Run {
         let sim = SimDisk::new(seed);
-        sim.set_syncfs_reports_errors(seed % 4 < 2);
         let durability =
             if seed.is_multiple_of(2) { Durability::Fsync } else { Durability::PageCache };
         let settings = LogSettings { durability, file_delete_delay_ms: 500, ..settings() };

@@ -72,7 +72,8 @@ async fn batches_of_a_failed_sync_are_not_acknowledged_after_a_start() {
         log.make_durable().await.unwrap();
         sim.inject(DiskFault { times: 1, ..DiskFault::permanent(DiskOperation::Sync, ".log") });
         append(&log, batch(2));
-        pause().await;
+        // A caller that waits makes the commit sync the segment, and not the journal.
+        assert!(log.make_durable().await.is_err());
         if full {
             sim.set_capacity(0);
         }
@@ -115,7 +116,6 @@ async fn a_failed_sync_of_names_takes_the_directory_offline() {
     }
     log.make_durable().await.unwrap();
     // The next batch needs a new segment. Its file can be synced, its name cannot.
-    sim.set_syncfs_reports_errors(false);
     sim.inject(DiskFault { after: 1, ..DiskFault::permanent(DiskOperation::Sync, "t-0") });
     append(&log, batch(2));
     pause().await;
@@ -169,8 +169,8 @@ async fn a_group_of_appends_shares_its_syncs() {
     }
     pause().await;
     // 1,000 batches are too many for the journal. Its first write also syncs its name.
-    let large = [(1, 1_000, 1), (3, 1_000, 3), (12, 1_000, 1)];
-    let small = [(1, 100, 1), (3, 100, 2), (3, 100, 1), (12, 100, 1)];
+    let large = [(1, 1_000, 1), (3, 1_000, 3), (12, 1_000, 12)];
+    let small = [(1, 100, 2), (3, 100, 1), (12, 100, 1)];
     for (busy, batches, most) in large.into_iter().chain(small) {
         let syncs = sim.syncs();
         let commits = *broker.told.commits.lock().unwrap();
@@ -189,7 +189,7 @@ async fn a_group_of_appends_shares_its_syncs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn logs_that_roll_together_share_their_syncs() {
+async fn logs_that_roll_together_sync_each_file_once() {
     let sim = SimDisk::new(1);
     let broker = Broker::start(&sim).await;
     let mut logs = Vec::new();
@@ -208,7 +208,8 @@ async fn logs_that_roll_together_share_their_syncs() {
         let syncs = sim.syncs();
         round.iter().for_each(|log| _ = append(log, batch(2)));
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(sim.syncs() - syncs, 2, "round {number}: the manifests, and then the batches");
+        // The manifest, and then two segments and the folder.
+        assert_eq!(sim.syncs() - syncs, 4 * round.len() as u64, "round {number}");
     }
     let after_power_cut = Broker::start(&sim.synced_copy()).await;
     for (index, log) in (0..).zip(&logs) {
@@ -238,43 +239,35 @@ async fn appends_during_a_clean_shutdown_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn many_logs_are_written_and_closed_with_few_files_open() {
-    for syncfs_reports_errors in [true, false] {
-        let sim = SimDisk::new(1);
-        sim.set_syncfs_reports_errors(syncfs_reports_errors);
-        let host = sim_host(&sim, 1);
-        let told = Arc::new(Told::default());
-        let mut options = options(Path::new("/data"), host, told.clone());
-        options.max_open_files = 10;
-        let (store, _) = Store::open(options.clone()).await.unwrap();
-        let mut logs = Vec::new();
-        for index in 0..1_500 {
-            let log = store.create(partition(1, index), &topic("t"), settings()).await;
-            logs.push(log.unwrap());
-        }
-        for log in &logs {
-            append(log, batch(1));
-        }
-        pause().await;
-        assert_eq!(told.durable.lock().unwrap().len(), logs.len());
-        let after_writing = sim.syncs();
-        store.close(BrokerEpoch(1)).await.unwrap();
-        assert!(sim.max_open() < 1_100, "{}", sim.max_open());
-        if syncfs_reports_errors {
-            assert!(sim.syncs() - after_writing < 20, "{}", sim.syncs());
-        }
-        drop((store, logs));
-        pause().await;
-        options.host = sim_host(&sim.synced_copy(), 1);
-        let (store, report) = Store::open(options).await.unwrap();
-        assert_eq!(report.clean_shutdown, Some(BrokerEpoch(1)), "{report:?}");
-        assert!(store.logs().iter().all(|log| log.bounds().log_end == Offset(3)));
+    let sim = SimDisk::new(1);
+    let host = sim_host(&sim, 1);
+    let told = Arc::new(Told::default());
+    let mut options = options(Path::new("/data"), host, told.clone());
+    options.max_open_files = 10;
+    let (store, _) = Store::open(options.clone()).await.unwrap();
+    let mut logs = Vec::new();
+    for index in 0..1_500 {
+        let log = store.create(partition(1, index), &topic("t"), settings()).await;
+        logs.push(log.unwrap());
     }
+    for log in &logs {
+        append(log, batch(1));
+    }
+    pause().await;
+    assert_eq!(told.durable.lock().unwrap().len(), logs.len());
+    store.close(BrokerEpoch(1)).await.unwrap();
+    assert!(sim.max_open() < 1_100, "{}", sim.max_open());
+    drop((store, logs));
+    pause().await;
+    options.host = sim_host(&sim.synced_copy(), 1);
+    let (store, report) = Store::open(options).await.unwrap();
+    assert_eq!(report.clean_shutdown, Some(BrokerEpoch(1)), "{report:?}");
+    assert!(store.logs().iter().all(|log| log.bounds().log_end == Offset(3)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn page_cache_writes_to_more_logs_than_open_files_sync_only_on_demand() {
     let sim = SimDisk::new(1);
-    sim.set_syncfs_reports_errors(true);
     let mut options = options(Path::new("/data"), sim_host(&sim, 1), Arc::new(Told::default()));
     options.max_open_files = 10;
     options.max_dirty_files = 10;

@@ -147,6 +147,7 @@ async fn a_first_segment_can_be_put_back() {
         machine.log.advance_log_start(Offset(log_start));
         let sim = machine.stop(true).await;
         sim.mount().rename(&file(0, "log"), Path::new("/saved")).unwrap();
+        sim.mount().open_directory(Path::new("/")).unwrap().sync().unwrap();
         let machine = Machine::start(&sim).await;
         assert_eq!(machine.log.damaged_from(), Some(Offset(log_start)));
         let sim = machine.stop(true).await;

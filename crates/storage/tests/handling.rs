@@ -333,11 +333,11 @@ fn ordinary_work_takes_few_syncs() {
         count("wake", &replica);
         let expected = [
             ("creation", 0),
-            ("first", 5),
+            ("first", 4),
             ("next", 1),
             ("epoch", 2),
             ("roll", 3),
-            ("sleep", 1),
+            ("sleep", 9),
             ("new table", 3),
             ("wake", 1),
         ];

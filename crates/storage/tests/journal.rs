@@ -75,6 +75,11 @@ fn journal_of(sim: &SimDisk) -> Files {
     only(&files_of(sim), is_journal)
 }
 
+/// Whether the journal holds no record.
+fn is_blank(sim: &SimDisk) -> bool {
+    journal_of(sim).values().flat_map(|file| file.iter()).all(|byte| *byte == 0)
+}
+
 impl Machine {
     async fn after(seed: u64, steps: &[Step]) -> Machine {
         let mut machine = Machine::start(SimDisk::new(seed), 1).await.unwrap();
@@ -296,23 +301,38 @@ fn small_writes_to_several_logs_take_one_sync() {
 }
 
 #[test]
-fn writes_to_one_log_at_a_time_make_no_journal() {
+fn a_small_write_to_one_log_overwrites_a_part_of_the_journal() {
     simulate(async {
-        let machine = Machine::after(0, &[Small, Large, NewEpoch, Roll, Truncate]).await;
-        assert_eq!(journal_of(&machine.sim), Files::new());
+        let mut machine = Machine::after(0, &[Small, Small, Rest, Small, Rest]).await;
+        let lengths = |files: Files| Vec::from_iter(files.values().map(|file| file.len()));
+        let before = journal_of(&machine.sim);
+        let syncs = machine.sim.syncs();
+        machine.append(0, 20).unwrap();
+        machine.settle().await.unwrap();
+        assert_eq!(machine.sim.syncs(), syncs + 1);
+        let after = journal_of(&machine.sim);
+        assert!(after != before);
+        assert_eq!(
+            lengths(after),
+            lengths(before),
+            "the sync of a longer file takes more round trips"
+        );
     });
 }
 
 #[test]
-fn the_journal_keeps_its_size_and_goes_when_it_is_not_needed() {
+fn the_journal_keeps_its_size_and_loses_its_records_when_it_is_not_needed() {
     simulate(async {
         let mut machine = Machine::after(0, &[Small; 30]).await;
         let bytes: usize = journal_of(&machine.sim).values().map(|file| file.len()).sum();
         assert_eq!(bytes as u64, JOURNAL_BYTES);
         machine.take(Rest).await.unwrap();
-        assert_eq!(journal_of(&machine.sim), Files::new());
+        let is_blank = |sim: &SimDisk| {
+            journal_of(sim).values().flat_map(|file| file.iter()).all(|byte| *byte == 0)
+        };
+        assert!(is_blank(&machine.sim.synced_copy()));
         machine.take(Small).await.unwrap();
-        assert_eq!(journal_of(&machine.sim).len(), 1);
+        assert!(!is_blank(&machine.sim));
         machine.store.close(BrokerEpoch(1)).await.unwrap();
         assert_eq!(journal_of(&machine.sim), Files::new());
     });
@@ -430,7 +450,7 @@ fn a_checkpoint_without_space_to_shorten_its_file_is_no_failure() {
         assert_eq!(journal_of(&machine.sim).len(), 2);
         machine.take(Rest).await.unwrap();
         assert!(!machine.logs[0].is_offline());
-        assert_eq!(journal_of(&machine.sim), Files::new());
+        assert!(is_blank(&machine.sim));
         assert!(machine.survives_power_cut().await);
     });
 }

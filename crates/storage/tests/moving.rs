@@ -1,10 +1,11 @@
 //! Logs move between directories while they are used, also with interruptions.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millrace_host::Host;
+use millrace_host::disk::paced::{DiskCall, PacedDisk};
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset, Timestamp, Uuid};
 use millrace_storage::{
@@ -199,7 +200,6 @@ async fn a_power_cut_at_any_step_of_a_move_loses_nothing() {
 async fn a_move_that_fails_leaves_the_log_where_it_was() {
     for operation in [DiskOperation::Write, DiskOperation::Sync, DiskOperation::Open] {
         let sim = SimDisk::new(1);
-        sim.set_syncfs_reports_errors(false);
         let (options, host, _) = two(&sim);
         let (store, _) = Store::open(options).await.unwrap();
         let log = made(&store).await;
@@ -295,4 +295,31 @@ async fn moves_take_turns_and_share_one_rate() {
         store.set_move_rate(None);
         tokio::time::timeout(Duration::from_secs(5), moved(&store)).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn the_writer_makes_one_sync_for_a_move_however_many_segments_the_log_has() {
+    let sim = SimDisk::new(1);
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let noted = calls.clone();
+    let note = move |call| {
+        if std::thread::current().name() == Some("log-writer") {
+            noted.lock().unwrap().push(call);
+        }
+    };
+    let host = Host { disk: Arc::new(PacedDisk::new(sim.mount(), Arc::new(note))), ..real_host() };
+    let (store, _) = Store::open(StoreOptions { host: host.clone(), ..two(&sim).0 }).await.unwrap();
+    let settings = LogSettings { segment_bytes: 200, retention_ms: -1, ..settings() };
+    let log = store.create(partition(1, 0), &topic("t"), settings).await.unwrap();
+    (0..100).for_each(|place| _ = append(&log, batch(place)));
+    log.make_durable().await.unwrap();
+    calls.lock().unwrap().clear();
+    store.move_log(log.id(), Path::new(B)).unwrap();
+    moved(&store).await;
+    assert!(host.disk.exists(Path::new("/b/t-0")));
+    check(&log, &host, 100).await;
+    // The pace is called before and after each call.
+    let calls = calls.lock().unwrap();
+    assert_eq!(calls.iter().filter(|call| **call == DiskCall::Sync).count(), 2);
+    assert!(calls.len() < 100, "{calls:?}");
 }

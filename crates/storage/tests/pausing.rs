@@ -173,7 +173,7 @@ impl DiskDirectory for Pausing<dyn DiskDirectory> {
         self.pause.pass(&self.path, Call::FolderSync);
         self.inner.sync().inspect_err(|_| self.pause.pass_failed_folder_sync())
     }
-    fn sync_filesystem(&self) -> io::Result<()> {
-        self.call().sync_filesystem()
+    fn suits_direct_writes(&self) -> bool {
+        false
     }
 }

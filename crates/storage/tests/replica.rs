@@ -147,7 +147,7 @@ pub fn disk_with(files: &Files) -> SimDisk {
         let file = disk.open(path, OpenMode::CreateNew).unwrap();
         file.write_at(std::slice::from_ref(content), 0).unwrap();
     }
-    disk.open_directory(Path::new("/")).unwrap().sync_filesystem().unwrap();
+    sim.sync_everything();
     sim
 }
 

@@ -37,7 +37,6 @@ async fn cut(log: &Log, to: Offset, reason: StrayReason) -> Result<(), StorageEr
 
 async fn machine(seed: u64, encrypts: bool) -> Machine {
     let machine = Machine::on(SimDisk::new(seed), &["/data"]).await;
-    machine.sim.set_syncfs_reports_errors(false);
     if !encrypts {
         return machine;
     }

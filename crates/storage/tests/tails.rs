@@ -108,9 +108,9 @@ async fn syncs_of_first_batches(durability: Durability) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_sync_covers_the_directories_of_all_new_logs() {
-    // Each batch also needs a sync of its file and of the manifest that announces it.
-    assert_eq!(syncs_of_first_batches(Durability::Fsync).await, 1 + 2 * 50);
+async fn the_first_batch_of_a_log_syncs_each_file_once() {
+    // The manifest, the folder and the log directory, and then the segment.
+    assert_eq!(syncs_of_first_batches(Durability::Fsync).await, 4 * 50);
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ struct Round {
 
 const LARGE: Round = Round {
     logs: 2,
-    value_bytes: 70_000,
+    value_bytes: 1 << 20,
     is_followed: true,
     durability: Durability::Fsync,
     followers_serve_reads: false,
@@ -33,7 +33,7 @@ const LARGE: Round = Round {
 fn check(round: Round, uncached_writes: u64) {
     simulate(async {
         let sim = SimDisk::new(1);
-        sim.set_syncfs_reports_errors(round.is_usual_file_system);
+        sim.set_suits_direct_writes(round.is_usual_file_system);
         let host = sim_host(&sim, 1);
         let mut options = options(Path::new("/data"), host.clone(), Arc::new(Told::default()));
         options.followers_serve_reads = round.followers_serve_reads;
@@ -67,15 +67,9 @@ fn check(round: Round, uncached_writes: u64) {
 #[test]
 fn large_writes_of_followers_pass_by_the_page_cache_and_no_others() {
     check(LARGE, 2);
-    check(Round { value_bytes: 60_000, ..LARGE }, 0);
+    check(Round { value_bytes: 1_000_000, ..LARGE }, 0);
     check(Round { is_followed: false, ..LARGE }, 0);
     check(Round { durability: Durability::PageCache, ..LARGE }, 0);
     check(Round { followers_serve_reads: true, ..LARGE }, 0);
     check(Round { is_usual_file_system: false, ..LARGE }, 0);
-}
-
-#[test]
-fn a_round_over_many_partitions_waits_for_the_disk_only_a_few_times() {
-    check(Round { logs: 20, ..LARGE }, 8);
-    check(Round { logs: 20, value_bytes: 1 << 20, ..LARGE }, 20);
 }

@@ -55,7 +55,6 @@ async fn contents(machine: &Machine) -> Vec<Content> {
 /// A cleanly closed disk and its logs. They have several epochs, and some have gaps or deleted records.
 async fn closed_disk(seed: u64) -> (SimDisk, Vec<Content>) {
     let sim = SimDisk::new(seed);
-    sim.set_syncfs_reports_errors(seed.is_multiple_of(2));
     let machine = Machine::on(sim.clone(), &[DATA]).await;
     // The number of batches, the offsets from one batch to the next, and the log start.
     let shapes = [(12, 3, 17), (12, 3, 20), (2, 3, 0), (9, 5, 0), (0, 3, 0), (3, 3, 9)];
@@ -187,7 +186,6 @@ fn a_power_cut_during_the_export_loses_nothing() {
             let (closed, wanted) = closed_disk(seed).await;
             for changes in 0.. {
                 let sim = closed.synced_copy();
-                sim.set_syncfs_reports_errors(seed.is_multiple_of(2));
                 let is_done = export(&sim, Some(changes)).await;
                 check(&sim.synced_copy(), &wanted, &DORMANT).await;
                 export(&sim, None).await;
@@ -210,7 +208,6 @@ fn a_power_cut_during_the_import_loses_nothing() {
             export(&exported, None).await;
             for changes in 0.. {
                 let sim = exported.synced_copy();
-                sim.set_syncfs_reports_errors(seed.is_multiple_of(2));
                 let is_done = import(&sim, changes).await;
                 check(&sim, &wanted, &DORMANT[1..]).await;
                 if is_done {

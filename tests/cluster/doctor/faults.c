@@ -32,8 +32,6 @@ static int slow_sync(long call, int file) {
 
 int fdatasync(int file) { return slow_sync(SYS_fdatasync, file); }
 
-int syncfs(int file) { return slow_sync(SYS_syncfs, file); }
-
 int open64(const char *path, int flags, int mode) {
   if (strstr(path, "/store/") && (is_planted("denied") || is_planted("down"))) {
     errno = is_planted("denied") ? EACCES : EIO;

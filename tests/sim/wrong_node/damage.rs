@@ -127,7 +127,6 @@ impl Vandal {
         // A process that has a file open notices a change in place, but not a new file of that name.
         let in_place = self.rng.random_ratio(2, 3);
         changed.iter().for_each(|path| put(disk, path, after.get(*path), in_place));
-        disk.open_directory(Path::new("/")).and_then(|root| root.sync_filesystem()).expect(SOUND);
         let line = format!("damage to broker {} {what}", self.plan.wrong);
         event!("{line}");
         self.done.push(line);

@@ -148,6 +148,10 @@ impl Disk for EncryptedDisk {
         self.inner.space(path)
     }
 
+    fn sync_threads(&self) -> usize {
+        self.inner.sync_threads()
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
         self.inner.lock(path)
     }

@@ -26,7 +26,7 @@ pub enum DiskCall {
     Read,
     /// Writes a file or changes its length.
     Write,
-    /// Syncs a file, a directory or the file system.
+    /// Syncs a file or a directory.
     Sync,
     /// Renames.
     Rename,
@@ -165,12 +165,8 @@ impl DiskDirectory for Paced<dyn DiskDirectory> {
         self.call(DiskCall::Sync, DiskDirectory::sync)
     }
 
-    fn sync_filesystem(&self) -> io::Result<()> {
-        self.call(DiskCall::Sync, DiskDirectory::sync_filesystem)
-    }
-
-    fn syncfs_reports_errors(&self) -> bool {
-        self.inner.syncfs_reports_errors()
+    fn suits_direct_writes(&self) -> bool {
+        self.inner.suits_direct_writes()
     }
 }
 

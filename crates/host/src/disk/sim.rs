@@ -8,9 +8,14 @@
 //! - Of the changes to a directory since its last sync, the first ones survive, in their order. A file
 //!   whose name did not survive is gone, even if its content was synced.
 //! - Writes before a failed sync are lost, even if a later sync succeeds.
+//!
+//! A write may also fail in the background, and only the next sync of its file reports that. As on Linux, the
+//! report may get lost once the file is closed.
 
 mod tree;
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
@@ -31,7 +36,7 @@ pub enum DiskOperation {
     Read,
     /// Writing to a file or changing its length. Half of the bytes are written.
     Write,
-    /// Syncing a file, a directory or all of the file system.
+    /// Syncing a file or a directory.
     Sync,
     /// Renaming.
     Rename,
@@ -79,11 +84,13 @@ struct DiskState {
     syncs: u64,
     changes: u64,
     uncached_writes: u64,
+    /// The number of open handles of each file or directory that has any.
+    handles: BTreeMap<InodeId, usize>,
     open: usize,
     max_open: usize,
     /// The number of changes until the power fails.
     changes_until_crash: Option<u64>,
-    syncfs_reports_errors: bool,
+    suits_direct_writes: bool,
 }
 
 impl SimDisk {
@@ -105,15 +112,30 @@ impl SimDisk {
 
     /// A copy with the synced state only: the least that this disk has after a crash.
     pub fn synced_copy(&self) -> SimDisk {
-        let state = self.state();
-        let mut other = DiskState::new(state.tree.synced_copy());
-        other.syncfs_reports_errors = state.syncfs_reports_errors;
-        SimDisk(Arc::new(Mutex::new(other)))
+        let tree = self.state().tree.synced_copy();
+        SimDisk(Arc::new(Mutex::new(DiskState::new(tree))))
     }
 
-    /// Sets whether syncfs reports errors; it does by default.
-    pub fn set_syncfs_reports_errors(&self, tells: bool) {
-        self.state().syncfs_reports_errors = tells;
+    /// Sets whether the file system suits direct writes; it does by default.
+    pub fn set_suits_direct_writes(&self, suits: bool) {
+        self.state().suits_direct_writes = suits;
+    }
+
+    /// Makes all files and names durable, as the command `sync` does.
+    pub fn sync_everything(&self) {
+        self.state().tree.sync_everything();
+    }
+
+    /// The system writes all unsynced bytes in the background, and the disk refuses them. Reads still return them.
+    pub fn fail_writeback(&self) {
+        self.state().tree.fail_writeback();
+    }
+
+    /// The system is short of memory, and drops the files that are not open from its cache. Their failed writes are
+    /// never reported.
+    pub fn evict_closed_files(&self) {
+        let state = &mut *self.state();
+        state.tree.evict(|inode| !state.handles.contains_key(&inode));
     }
 
     /// A power failure: unsynced changes may be lost, and open files no longer work.
@@ -196,10 +218,11 @@ impl DiskState {
             syncs: 0,
             changes: 0,
             uncached_writes: 0,
+            handles: BTreeMap::new(),
             open: 0,
             max_open: 0,
             changes_until_crash: None,
-            syncfs_reports_errors: true,
+            suits_direct_writes: true,
         }
     }
 
@@ -289,6 +312,7 @@ impl MountedDisk {
         path: &Path,
         writable: bool,
     ) -> Arc<OpenHandle> {
+        *state.handles.entry(inode).or_default() += 1;
         state.open += 1;
         state.max_open = state.max_open.max(state.open);
         Arc::new(OpenHandle {
@@ -416,7 +440,14 @@ struct OpenHandle {
 
 impl Drop for OpenHandle {
     fn drop(&mut self) {
-        self.state.lock().open -= 1;
+        let mut state = self.state.lock();
+        state.open -= 1;
+        if let Entry::Occupied(mut handles) = state.handles.entry(self.inode) {
+            *handles.get_mut() -= 1;
+            if *handles.get() == 0 {
+                handles.remove();
+            }
+        }
     }
 }
 
@@ -444,14 +475,11 @@ impl OpenHandle {
         if fits < bytes.len() { Err(disk_full()) } else { Ok(()) }
     }
 
-    fn sync_with(
-        &self,
-        sync: impl FnOnce(&mut FileTree, bool) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn sync_inode(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         let checked = state.check_operation(self.incarnation, DiskOperation::Sync, &self.path);
         state.begin_change(self.incarnation)?;
-        sync(&mut state.tree, checked.is_ok())?;
+        state.tree.sync(self.inode, checked.is_ok())?;
         state.syncs += u64::from(checked.is_ok());
         checked
     }
@@ -495,7 +523,7 @@ impl DiskFile for OpenHandle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.sync_with(|tree, success| tree.sync(self.inode, success))
+        self.sync_inode()
     }
 
     fn drop_cache(&self) -> io::Result<()> {
@@ -516,18 +544,11 @@ impl DiskFile for OpenHandle {
 
 impl DiskDirectory for OpenHandle {
     fn sync(&self) -> io::Result<()> {
-        self.sync_with(|tree, success| tree.sync(self.inode, success))
+        self.sync_inode()
     }
 
-    fn sync_filesystem(&self) -> io::Result<()> {
-        self.sync_with(|tree, success| {
-            tree.sync_all(success);
-            Ok(())
-        })
-    }
-
-    fn syncfs_reports_errors(&self) -> bool {
-        self.state.lock().syncfs_reports_errors
+    fn suits_direct_writes(&self) -> bool {
+        self.state.lock().suits_direct_writes
     }
 }
 

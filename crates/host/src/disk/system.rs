@@ -44,6 +44,5 @@ pub(super) trait SystemCalls: Send + Sync + 'static {
         offset: u64,
         len: usize,
     ) -> io::Result<Option<usize>>;
-    fn sync_filesystem(directory: &File) -> io::Result<()>;
-    fn syncfs_reports_errors(directory: &File) -> bool;
+    fn suits_direct_writes(directory: &File) -> bool;
 }

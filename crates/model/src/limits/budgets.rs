@@ -86,7 +86,7 @@ pub const SHORTAGE_PAUSE: std::time::Duration = std::time::Duration::from_millis
 /// How long a connection without a place may take to prove that it is a node's.
 pub const PROBATION_TIME: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// The most unsynced files that one round of a log directory's writer keeps open.
+/// The most files that a log directory opens to sync them together.
 pub const MAX_DIRTY_FILES: usize = 1024;
 
 /// The pause before a file is opened again, when the process or the system had too many open.

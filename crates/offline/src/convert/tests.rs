@@ -44,7 +44,7 @@ fn plain_node(seed: u64) -> SimDisk {
         is_encrypted: false,
     };
     DIRECTORIES.iter().for_each(|path| identity.write(&*disk, Path::new(path)).unwrap());
-    disk.open_directory(Path::new("/")).unwrap().sync_filesystem().unwrap();
+    sim.sync_everything();
     sim
 }
 

@@ -31,7 +31,7 @@ use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::{CompleteSegment, FOREIGN};
 use crate::settings::LogSettings;
-use crate::writer::{Replacement, remove_cleaned};
+use crate::writer::{MAX_SEGMENTS_IN_A_JOB, Replacement, remove_cleaned};
 
 /// Bytes between two yields of the processor: a tenth of a millisecond of work.
 pub(super) const YIELD_INTERVAL_BYTES: u64 = 64 << 10;
@@ -458,8 +458,16 @@ impl Cleaning {
         let files = new.segment.files.clone();
         let segment = new.finish(&mut self.aborted).inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
-        let replacement =
-            Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };
+        let mapped_end = self.map.latest.next();
+        let replacement = Replacement {
+            log,
+            segment,
+            replaced,
+            generation,
+            dropped_marker,
+            dropped_end,
+            mapped_end,
+        };
         Ok(CleaningProgress::Replace(Box::new(replacement)))
     }
 
@@ -498,6 +506,7 @@ fn group(
         let times = index_bytes(&source, FileKind::TimeIndex)?;
         sums = [sums[0] + source.size, sums[1] + offsets, sums[2] + times];
         if let Some(last) = groups.back_mut()
+            && last.len() < MAX_SEGMENTS_IN_A_JOB
             && sums[0] <= settings.segment_bytes.min(i32::MAX as u64 / 2)
             && sums[1].max(sums[2]) <= settings.segment_index_bytes
             && index::relative(last[0].base(), source.end).is_some()

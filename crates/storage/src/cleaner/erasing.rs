@@ -15,8 +15,7 @@ use super::segment_pass::SegmentPass;
 use crate::checkpoints;
 use crate::erasures::LogErasure;
 use crate::error::StorageError;
-use crate::log::{Log, LogMode, LogState};
-use crate::manifest::file::ManifestFile;
+use crate::log::{Log, LogMode};
 use crate::names::{CLEANED_SUFFIX, is_deleted_segment};
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::store::StoreInner;
@@ -91,11 +90,7 @@ impl<'a> Erasing<'a> {
         self.log.make_durable().await?;
         let log = self.log.clone();
         let recording = self.store.blocking(move |_| {
-            let describe = |state: &mut LogState| {
-                state.facts.erasure = state.facts.erasure.max(number);
-                log.manifest_at_rest(state)
-            };
-            log.with_manifest(describe, ManifestFile::rewrite)
+            log.rewrite_manifest(|state| state.facts.erasure = state.facts.erasure.max(number))
         });
         recording.await.map_err(|error| self.log.handle_read_error(error))
     }

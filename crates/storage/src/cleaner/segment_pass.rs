@@ -204,6 +204,7 @@ impl SegmentPass {
             generation,
             dropped_marker: false,
             dropped_end: Offset::ZERO,
+            mapped_end: Offset::ZERO,
         };
         Ok((replacement, found))
     }

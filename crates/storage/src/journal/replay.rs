@@ -5,26 +5,20 @@
 //! with the batch that the manifest names. So an old or a foreign journal changes no record.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::{Cache, OpenMode};
 use millrace_model::{Offset, Planted, TopicName};
 
 use super::{JournalEntry, MAX_FILE_BYTES, entries};
-use crate::error::{IfExists, IoContext, StorageError};
+use crate::error::{IfExists, StorageError};
+use crate::file_syncs::{self, FileSyncs, START_GROUP};
 use crate::files::{self, Folder, NamedFile};
 use crate::manifest::Growth;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind, JOURNAL_FILES};
 use crate::segment;
-
-/// Whether the page cache shows what the disk has, or will have after a sync.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cache {
-    Trusted,
-    /// A sync may have failed in an earlier run.
-    Doubtful,
-}
 
 /// A segment as the journal names it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +27,12 @@ struct JournaledSegment {
     run: u64,
     key: u64,
     base: Offset,
+}
+
+impl JournaledSegment {
+    fn name(&self) -> String {
+        names::file(self.base, FileKind::Log)
+    }
 }
 
 /// The batches of a journal, by segment and position.
@@ -84,22 +84,19 @@ fn read(root: &Folder, names: &[&str]) -> Result<Segments, StorageError> {
 /// Restores and syncs those of the segments that are in one log directory.
 fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<(), StorageError> {
     let path = &directory.path;
-    let root = directory.disk.open_directory(path).doing("opening", path)?;
-    let can_sync_all = root.syncfs_reports_errors();
-    let mut found = 0;
+    // A killed process has left the batches in the page cache only, so this is needed without a write too.
+    let file_path = |segment: &JournaledSegment| path.join(&segment.folder).join(segment.name());
+    file_syncs::settle(&*directory.disk, &Vec::from_iter(segments.keys().map(file_path)), cache)?;
+    let mut syncs = FileSyncs::default();
     let mut restored_bytes = 0;
     for (segment, writes) in segments {
-        let folder = Folder::new(directory.disk.clone(), path.join(&segment.folder));
+        let folder = Arc::new(Folder::new(directory.disk.clone(), path.join(&segment.folder)));
         let Some(file) = open_segment(&folder, segment)? else { continue };
-        if cache == Cache::Doubtful {
-            file.sync()?;
-            file.handle.drop_cache().doing("syncing", &file.path)?;
+        let bytes = restore(&file, writes)?;
+        if bytes > 0 {
+            syncs.add_file(&folder, segment.name());
         }
-        restored_bytes += restore(&file, writes)?;
-        found += 1;
-        if !can_sync_all {
-            file.sync()?;
-        }
+        restored_bytes += bytes;
     }
     if restored_bytes > 0 {
         tracing::info!(directory = %path.display(), bytes = restored_bytes, "restored records from the journal; they were missing or damaged in their segments. This is normal after a power failure or a crash of the machine; otherwise, check the disk");
@@ -107,8 +104,7 @@ fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<
     if Planted::ReplayNotSynced.is_here() {
         return Ok(());
     }
-    // A killed process has left the batches in the page cache only, so this is needed without a write too.
-    if can_sync_all && found > 0 { root.sync_filesystem().doing("syncing", path) } else { Ok(()) }
+    syncs.run(&*directory.disk, START_GROUP)
 }
 
 /// The file of the segment, if it is the one that the journal's entries were written to.
@@ -123,8 +119,8 @@ fn open_segment(
     // A closed segment is synced, and compaction may have replaced it.
     let listed = manifest.segment(segment.base).filter(|listed| listed.growth != Growth::Closed);
     let Some(listed) = listed.filter(|_| has_key) else { return Ok(None) };
-    let name = names::file(segment.base, FileKind::Log);
-    let Some(file) = folder.open(&name, OpenMode::ReadWrite).if_exists()? else { return Ok(None) };
+    let file = folder.open(&segment.name(), OpenMode::ReadWrite).if_exists()?;
+    let Some(file) = file else { return Ok(None) };
     // The first batch of a segment never goes into the journal.
     let first = file.read(|file| segment::header_at(file, 0))?;
     let is_own = first.is_some_and(|first| first.crc == listed.newest().batches.first_checksum);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use millrace_host::disk;
 use millrace_host::disk::OpenMode;
 use millrace_host::frame::Format;
 use millrace_model::{BrokerEpoch, Offset, PartitionId, Timestamp};
@@ -38,14 +39,11 @@ pub(crate) struct ClosedDirectory<'a> {
     pub(crate) root: Folder,
     pub(crate) rows: Vec<(PartitionId, TableRow)>,
     pub(crate) runs: &'a OwnRuns,
-    /// One sync of the file system covers all its files, and reports their errors.
-    pub(crate) can_sync_all: bool,
 }
 
 struct Export<'a> {
     root: Folder,
     runs: &'a OwnRuns,
-    can_sync_all: bool,
     /// The names of the folders that have a log.
     folders: Vec<String>,
     rows: BTreeMap<PartitionId, OldRow>,
@@ -57,7 +55,7 @@ pub(crate) fn run(
     epoch: BrokerEpoch,
     now: Timestamp,
 ) -> Result<(), StorageError> {
-    let ClosedDirectory { root, rows, runs, can_sync_all } = closed;
+    let ClosedDirectory { root, rows, runs } = closed;
     let entries = root.disk.list(&root.path).doing("listing", &root.path)?;
     let folders = entries.into_iter().filter(|one| one.is_directory).map(|one| one.name);
     let is_log =
@@ -67,8 +65,7 @@ pub(crate) fn run(
         (id, OldRow { id, row, cleaned, has_marks: true })
     };
     let rows = rows.into_iter().map(old_row).collect();
-    let mut export =
-        Export { root, runs, can_sync_all, folders: folders.filter(is_log).collect(), rows };
+    let mut export = Export { root, runs, folders: folders.filter(is_log).collect(), rows };
 
     // Without the guard, a start would believe checkpoint files that are incomplete.
     old_table::write_guard(&export.root)?;
@@ -100,14 +97,7 @@ impl Export<'_> {
 
     /// Makes all files and names durable.
     fn sync(&self) -> Result<(), StorageError> {
-        if self.can_sync_all {
-            let Folder { disk, path, .. } = &self.root;
-            return disk
-                .open_directory(path)
-                .and_then(|root| root.sync_filesystem())
-                .doing("syncing", path);
-        }
-        self.folders.iter().try_for_each(|name| self.folder(name).sync())?;
+        disk::side_by_side(&*self.root.disk, &self.folders, |name| self.folder(name).sync())?;
         self.root.sync()
     }
 
@@ -126,8 +116,7 @@ impl Export<'_> {
         name: &str,
         content: impl Into<Bytes>,
     ) -> Result<(), StorageError> {
-        let file = folder.write(name, content.into())?;
-        if self.can_sync_all { Ok(()) } else { file.sync() }
+        folder.write(name, content.into())?.sync()
     }
 
     /// Gives the old files to each folder that has a manifest. Any other one still has them, or is unusable.

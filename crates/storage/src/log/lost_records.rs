@@ -247,6 +247,7 @@ impl Log {
             for base in &bases {
                 let place = state.floor(*base);
                 state.segments[place].entry.ends_early = true;
+                state.changed_from = state.changed_from.min(*base);
                 state.damages.set(*base, Vec::new());
             }
             // If a crash loses this edit, the next start finds the same holes.

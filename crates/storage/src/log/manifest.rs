@@ -10,9 +10,10 @@ use bytes::Bytes;
 use millrace_model::{Durability, LeaderEpoch, Matched, Offset, PartitionId};
 use tokio::sync::oneshot;
 
-use super::{Log, LogMode, LogState};
+use super::{Log, LogMode, LogState, invariants};
 use crate::error::StorageError;
 use crate::files::Folder;
+use crate::manifest::change::ManifestChange;
 use crate::manifest::file::ManifestFile;
 use crate::manifest::{Growth, LogFacts, Manifest, SegmentEntry};
 use crate::producers::SnapshotTag;
@@ -22,42 +23,75 @@ use crate::table::TableRow;
 /// also cost the batches of the dropped ones.
 const MAX_UNSYNCED_ANNOUNCEMENTS: usize = 32;
 
+/// Whether an edit announces the present size of the active segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Announce {
+    /// The manifest must vouch for all batches so far.
+    Always,
+    /// Only if no earlier announcement waits for its sync. Each edit repeats those, so frequent edits would otherwise
+    /// grow without bound while the batches are in the journal.
+    IfNoneIsPending,
+}
+
 impl LogState {
-    /// Announces the present size of each segment that is not closed and synced.
-    pub(crate) fn announce(&mut self) {
+    /// Brings the entries of the segments up to date.
+    pub(crate) fn announce(&mut self, announce: Announce) {
+        let confirmed_end = std::mem::replace(&mut self.confirmed_end, self.synced_end);
+        if confirmed_end != self.synced_end {
+            self.changed_from = self.changed_from.min(confirmed_end);
+        }
         let is_relaxed = self.settings.durability == Durability::PageCache;
-        for segment in &mut self.segments {
+        let active = self.active().base;
+        let first = self.floor(self.changed_from);
+        for segment in &mut self.segments[first..] {
             let current = segment.prefix();
             let is_synced = self.unsynced_closed_segments.binary_search(&segment.base).is_err();
             let entry = &mut segment.entry;
             if segment.is_complete && is_synced {
+                invariants::check_synced(&segment.files, current.batches.end);
                 let ends_early = entry.ends_early;
                 *entry =
                     SegmentEntry { ends_early, ..SegmentEntry::synced(current, Growth::Closed) };
                 continue;
             }
-            entry.announce(current, self.synced_end);
+            entry.confirm(self.synced_end);
+            if announce == Announce::Always || segment.base < active || entry.announced.is_empty() {
+                entry.announce(current, self.synced_end);
+            }
             if is_relaxed && entry.announced.len() > MAX_UNSYNCED_ANNOUNCEMENTS {
                 entry.announced.remove(0);
             }
         }
     }
 
-    /// The manifest of the log as it is now.
+    /// The whole manifest of the log as it is now.
     pub(crate) fn manifest(&mut self, id: PartitionId, run: u64) -> Manifest {
-        self.announce();
+        self.changed_from = Offset::ZERO;
+        let whole = self.manifest_change(id, run, Announce::Always).wanted;
+        // The caller may store another state, or none.
+        self.changed_from = Offset::ZERO;
+        whole
+    }
+
+    /// What has changed since the last edit. The caller must store it.
+    fn manifest_change(&mut self, id: PartitionId, run: u64, announce: Announce) -> ManifestChange {
+        self.announce(announce);
         // A full disk removes segments before it has stored the new log start.
         let start = self.facts.start.max(self.segments[0].base);
-        let segments = self.segments[self.floor(start)..].iter();
+        let first = self.floor(start);
+        let changed = &self.segments[first.max(self.floor(self.changed_from))..];
         // An epoch without a batch may give way to an earlier one, and an edit would not follow that.
         let epochs = self.epochs.entries().iter().filter(|(_, first)| *first < self.log_end);
-        Manifest {
+        let wanted = Manifest {
             id,
             run,
             facts: LogFacts { start, ..self.facts },
             epochs: epochs.copied().collect(),
-            segments: segments.map(|segment| (segment.base, segment.entry.clone())).collect(),
-        }
+            segments: changed.iter().map(|segment| (segment.base, segment.entry.clone())).collect(),
+        };
+        let unchanged = Vec::from_iter(std::iter::once(self.segments[first].base..changed[0].base));
+        self.changed_from = self.active().base;
+        ManifestChange { wanted, unchanged }
     }
 
     /// Where compaction must begin to map keys.
@@ -69,68 +103,100 @@ impl LogState {
     pub(crate) fn is_at_rest(&self) -> bool {
         matches!(self.mode, LogMode::Open | LogMode::Closed) && !self.is_swapping
     }
+
+    /// Checks that a thread other than the writer may make an edit.
+    ///
+    /// # Errors
+    /// [`StorageError::Replaced`] while the writer changes the log's files. It makes its own edit then.
+    pub(crate) fn check_at_rest(&self) -> Result<(), StorageError> {
+        if self.is_at_rest() { Ok(()) } else { Err(StorageError::Replaced) }
+    }
 }
 
 impl Log {
-    /// Has `write` store the manifest that `describe` makes of the log's state. No other edit comes in between.
-    /// Waits for the disk.
-    pub(crate) fn with_manifest<T>(
+    /// Has `write` store what `describe` makes of the log's state. No other edit comes in between. Waits for the disk.
+    fn with_manifest<W>(
         &self,
-        describe: impl FnOnce(&mut LogState) -> Result<Manifest, StorageError>,
-        write: impl FnOnce(&mut ManifestFile, &Folder, Manifest) -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
+        describe: impl FnOnce(&mut LogState, &ManifestFile) -> Result<W, StorageError>,
+        write: impl FnOnce(&mut ManifestFile, &Folder, W) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let place = self.place();
         let mut file = place.manifest.lock();
         let mut state = self.state();
         if !Arc::ptr_eq(&place, &self.place()) {
             return Err(StorageError::Replaced);
         }
-        let wanted = describe(&mut state)?;
+        let wanted = describe(&mut state, &file)?;
         state.is_being_edited = true;
         drop(state);
         let written = write(&mut file, &place.folder, wanted);
         let mut state = self.state();
         state.is_being_edited = false;
-        state.keeps_evidence &= written.is_err();
+        match written {
+            Ok(()) => state.keeps_evidence = false,
+            Err(_) => state.changed_from = Offset::ZERO,
+        }
         written
     }
 
-    /// The manifest of this log in its present `state`.
+    /// Stores the change that `describe` makes of the log's state. The caller syncs it. Waits for the disk.
+    pub(crate) fn edit_manifest<C: Into<ManifestChange>>(
+        &self,
+        describe: impl FnOnce(&mut LogState) -> Result<C, StorageError>,
+    ) -> Result<(), StorageError> {
+        let describe = |state: &mut LogState, file: &ManifestFile| {
+            let change = describe(state)?.into();
+            invariants::check_unchanged(state, file.stored(), &change);
+            Ok(change)
+        };
+        self.with_manifest(describe, ManifestFile::edit)
+    }
+
+    /// Durably replaces the manifest, after `change` has changed the log's state. Waits for the disk.
+    ///
+    /// # Errors
+    /// As [`LogState::check_at_rest`].
+    pub(crate) fn rewrite_manifest(
+        &self,
+        change: impl FnOnce(&mut LogState),
+    ) -> Result<(), StorageError> {
+        let describe = |state: &mut LogState, _: &ManifestFile| {
+            change(state);
+            state.check_at_rest().map(|()| self.manifest_of(state))
+        };
+        self.with_manifest(describe, ManifestFile::rewrite)
+    }
+
+    /// The whole manifest of this log in its present `state`.
     pub(crate) fn manifest_of(&self, state: &mut LogState) -> Manifest {
         state.manifest(self.id, self.context.options.runs.current)
     }
 
-    /// Like [`Log::manifest_of`], for a thread other than the writer.
-    ///
-    /// # Errors
-    /// [`StorageError::Replaced`] while the writer changes the log's files. It makes its own edit then.
-    pub(crate) fn manifest_at_rest(&self, state: &mut LogState) -> Result<Manifest, StorageError> {
-        if state.is_at_rest() { Ok(self.manifest_of(state)) } else { Err(StorageError::Replaced) }
+    /// What has changed in this log since its last edit. Only [`Log::edit_manifest`] may get the result.
+    pub(crate) fn change_of(&self, state: &mut LogState, announce: Announce) -> ManifestChange {
+        state.manifest_change(self.id, self.context.options.runs.current, announce)
     }
 
     /// Brings the manifest up to date, unless it is evidence of damage. The caller syncs it. Waits for the disk.
+    ///
+    /// # Errors
+    /// As [`LogState::check_at_rest`].
     pub(crate) fn update_manifest(&self) -> Result<(), StorageError> {
         if self.state().keeps_evidence {
             return Ok(());
         }
-        self.with_manifest(
-            |state| self.manifest_at_rest(state),
-            |file, folder, wanted| match file.has_doubled() {
-                true => file.rewrite(folder, wanted),
-                false => file.edit(folder, wanted).map(drop),
-            },
-        )
+        self.edit_manifest(|state| {
+            state.check_at_rest().map(|()| self.change_of(state, Announce::IfNoneIsPending))
+        })
     }
 
-    /// Stores the manifest that `describe` makes, durably, before the writer changes the files accordingly.
-    pub(crate) fn commit_change(
+    /// Stores the change that `describe` makes, durably, before the writer changes the files accordingly.
+    pub(crate) fn commit_change<C: Into<ManifestChange>>(
         &self,
-        describe: impl FnOnce(&mut LogState) -> Manifest,
+        describe: impl FnOnce(&mut LogState) -> C,
     ) -> Result<(), StorageError> {
-        self.with_manifest(
-            |state| Ok(describe(state)),
-            |file, folder, wanted| file.edit(folder, wanted).and_then(|_| folder.sync_manifest()),
-        )
+        self.edit_manifest(|state| Ok(describe(state)))?;
+        self.folder().sync_manifest()
     }
 
     /// Queues the row of a log that is at rest. A row that shows a loss stays until the loss is accepted.
@@ -164,18 +230,6 @@ impl Log {
     /// How far the log is compacted. Records before this offset may have replaced older ones with their keys.
     pub fn compacted_end(&self) -> Offset {
         self.state().facts.compacted_end
-    }
-
-    /// Notes that compaction has ended at `end`, unless the log has changed since `generation`. If a crash loses the
-    /// edit, that compaction is repeated. Waits for the disk.
-    pub(crate) fn note_compacted(&self, end: Offset, generation: u64) -> Result<(), StorageError> {
-        let mut state = self.state();
-        if state.mode != LogMode::Open || state.generation != generation {
-            return Err(StorageError::Replaced);
-        }
-        state.facts.compacted_end = end;
-        drop(state);
-        self.update_manifest()
     }
 
     /// Compaction may have dropped tombstones and transaction markers before this offset, and none behind it.

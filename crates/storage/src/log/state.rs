@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId, Planted, Timestamp, dev_assert};
+use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId, Planted, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -157,6 +156,10 @@ pub(crate) struct LogState {
     pub(crate) epochs: Epochs,
     /// What the next edit of the manifest says. Its log start follows `log_start` at a checkpoint.
     pub(crate) facts: LogFacts,
+    /// The segments before the one with this offset have the entries that the file `manifest` has.
+    pub(crate) changed_from: Offset,
+    /// The value of `synced_end` when the entries of the segments were last brought up to date.
+    pub(crate) confirmed_end: Offset,
     /// The next batch needs an announcement, since the log was opened or changed without one.
     pub(crate) must_announce: bool,
     pub(crate) journal_use: JournalUse,
@@ -189,7 +192,9 @@ pub(crate) struct LogState {
     /// New file names in the log's directory are not synced.
     pub(crate) unsynced_dir_entries: bool,
     /// The log's directory and its manifest are not synced.
-    pub(crate) directory_unsynced: Arc<AtomicBool>,
+    pub(crate) directory_unsynced: bool,
+    /// The writer has made an edit that no group commit has taken yet.
+    pub(crate) has_unsynced_edit: bool,
     /// Incremented when batches are compacted, truncated or moved.
     pub(crate) generation: u64,
     /// The files were complete and synced at this mark, and the log would sleep with this row.
@@ -338,10 +343,9 @@ impl LogState {
         Ok(&mut self.segments[place])
     }
 
-    /// The segment whose last batches may be durable in the journal only.
-    pub(crate) fn journaled_segment(&self) -> Option<Arc<SegmentFiles>> {
-        let may_have = self.journal_use == JournalUse::Keyed && self.synced_end < self.written_end;
-        may_have.then(|| self.segments[self.floor(self.written_end.plus(-1))].files.clone())
+    /// The segments that may have unsynced batches.
+    pub(crate) fn unsynced_segments(&self) -> impl Iterator<Item = &Arc<SegmentFiles>> {
+        self.segments[self.floor(self.synced_end)..].iter().map(|segment| &segment.files)
     }
 
     /// The segments from the one with the log start on.
@@ -433,7 +437,9 @@ impl LogState {
         let jitter_ms = self.settings.jitter_ms(&host.random);
         let first_open = self.producers.unstable.first_open();
         let closed = self.active_mut();
-        dev_assert!(closed.base < base, "a new segment begins behind the old one");
+        assert!(closed.base < base, "a new segment begins behind the old one");
+        let has_no_gap = closed.batches.end == base || closed.entry.ends_early;
+        assert!(has_no_gap, "a closed segment ends where the next one begins");
         closed.add_time();
         closed.txn_index.first_open = first_open;
         closed.txn_index.is_used |= first_open.is_some();
@@ -495,19 +501,5 @@ impl LogState {
             self.hints[self.next_hint] = Some(hint);
             self.next_hint = (self.next_hint + 1) % READ_HINTS;
         }
-    }
-
-    /// The invariants, checked after every change.
-    pub(crate) fn validate(&self) {
-        dev_assert!(self.log_start <= self.log_end);
-        dev_assert!(self.synced_end <= self.durable_end);
-        dev_assert!(self.durable_end <= self.written_end);
-        dev_assert!(self.written_end <= self.log_end);
-        dev_assert!(self.segments.is_sorted_by(|a, b| a.base < b.base));
-        dev_assert!(
-            self.written_end == self.log_end
-                || self.tail.start().is_some_and(|start| start <= self.written_end),
-            "what is not written is in the tail"
-        );
     }
 }

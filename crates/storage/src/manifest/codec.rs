@@ -135,9 +135,11 @@ pub(crate) fn encode(
         edit.facts = Some(StoredFacts::of(after.facts));
     }
     let epochs = before.map_or(&[][..], |before| &before.epochs);
-    edit.removed_epochs = removed(epochs, &after.epochs).map(|epoch| epoch.get()).collect();
-    edit.epochs =
-        changed(epochs, &after.epochs).map(|(epoch, start)| (epoch.get(), start.get())).collect();
+    if epochs != after.epochs {
+        edit.removed_epochs = removed(epochs, &after.epochs).map(|epoch| epoch.get()).collect();
+        let changed = changed(epochs, &after.epochs);
+        edit.epochs = changed.map(|(epoch, start)| (epoch.get(), start.get())).collect();
+    }
     let segments = before.map_or(&[][..], |before| &before.segments);
     edit.removed_segments = removed(segments, &after.segments).map(|base| base.get()).collect();
     edit.segments = changed(segments, &after.segments)

@@ -2,20 +2,24 @@
 //!
 //! The file is not kept open, since there may be more logs than file descriptors.
 
+use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::encryption::DirectoryKeys;
+use millrace_host::log_limited;
 
 use super::Manifest;
+use super::change::ManifestChange;
 use super::codec::{self, ChainEnd};
-use crate::error::{IfExists, IoContext, StorageError};
+use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder, NamedFile};
 use crate::names::MANIFEST;
 
-/// Largest manifest that is read: some 2,000,000 segments.
+/// The largest manifest that is written or read: some 4,000,000 segments.
 const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 
-/// A file below this size takes one block of the disk, so a rewrite would gain nothing.
-const LEAST_REWRITTEN_BYTES: u64 = 4096;
+/// A file is rewritten when it exceeds twice the size of its state by once or twice this, depending on the log. The
+/// partitions of a topic get the same edits, and must not all need their rewrites in the same group commit.
+const SLACK_BYTES: u64 = 4096;
 
 /// What the file of one folder holds.
 #[derive(Default)]
@@ -24,8 +28,8 @@ pub(crate) struct ManifestFile {
     stored: Option<(Manifest, ChainEnd)>,
     /// Bytes of the file, with a torn end.
     length: u64,
-    /// How often the name has got another file. Descriptors from before a rewrite do not reach later edits.
-    pub(crate) rewrites: u32,
+    /// The number of segments when the file was read or rewritten.
+    first_segments: usize,
 }
 
 /// The keys that may have sealed an edit in `folder`. An operator may have moved it from another directory.
@@ -46,23 +50,19 @@ impl ManifestFile {
     pub(crate) fn read(folder: &Folder) -> Result<ManifestFile, StorageError> {
         let content = read_bytes(folder)?;
         let stored = codec::decode(&content, &keys_for(folder));
-        Ok(ManifestFile { stored, length: content.len() as u64, rewrites: 0 })
-    }
-
-    /// Like [`ManifestFile::read`], after a failed sync. The page cache may then have edits that the disk lacks.
-    pub(crate) fn read_from_disk(folder: &Folder) -> Result<ManifestFile, StorageError> {
-        if let Some(file) = folder.open(MANIFEST, OpenMode::Read).if_exists()? {
-            file.sync()?;
-            file.handle.drop_cache().doing("syncing", &file.path)?;
-        }
-        ManifestFile::read(folder)
+        Ok(ManifestFile::of(stored, content.len() as u64))
     }
 
     /// Makes the file of a new folder, without a sync.
     pub(crate) fn create(folder: &Folder, first: Manifest) -> Result<ManifestFile, StorageError> {
         let (frame, end) = codec::encode(None, &first, folder.disk.keys_of(&folder.path).as_ref());
         folder.open(MANIFEST, OpenMode::CreateNew)?.write_at(frame, 0)?;
-        Ok(ManifestFile { stored: Some((first, end)), length: end.length, rewrites: 0 })
+        Ok(ManifestFile::of(Some((first, end)), end.length))
+    }
+
+    fn of(stored: Option<(Manifest, ChainEnd)>, length: u64) -> ManifestFile {
+        let first_segments = stored.as_ref().map_or(0, |(manifest, _)| manifest.segments.len());
+        ManifestFile { stored, length, first_segments }
     }
 
     /// The manifest in the file.
@@ -75,35 +75,50 @@ impl ManifestFile {
         self.length = u64::MAX;
     }
 
-    /// Whether most of the file is outdated.
-    pub(crate) fn has_doubled(&self) -> bool {
-        let limit = |end: &ChainEnd| (2 * end.first_length).max(LEAST_REWRITTEN_BYTES);
-        self.stored.as_ref().is_some_and(|(_, end)| end.length > limit(end))
-    }
-
-    /// Appends the edit that leads to `wanted`, without a sync. Returns the file if it may have unsynced edits.
-    /// A file that another program has removed or changed is rewritten.
+    /// Appends the edit for a change, without a sync. The file is rewritten instead if most of it is outdated, or if
+    /// another program has removed or changed it.
     pub(crate) fn edit(
         &mut self,
         folder: &Folder,
-        wanted: Manifest,
-    ) -> Result<Option<NamedFile>, StorageError> {
+        change: ManifestChange,
+    ) -> Result<(), StorageError> {
         let file = folder.open(MANIFEST, OpenMode::ReadWrite).if_exists()?;
         let length = file.as_ref().map(NamedFile::len).transpose()?;
         let (Some(file), Some((stored, end))) =
             (file.filter(|_| length == Some(self.length)), &self.stored)
         else {
-            return self.rewrite(folder, wanted).map(|()| None);
+            return self.rewrite(folder, self.changed_by(&change));
         };
+        let before = change.replaced_part(stored);
+        let wanted = &change.wanted;
         // A run that changes nothing need not name itself.
-        if stored.facts == wanted.facts
-            && stored.epochs == wanted.epochs
-            && stored.segments == wanted.segments
+        if before.facts == wanted.facts
+            && before.epochs == wanted.epochs
+            && before.segments == wanted.segments
         {
-            return Ok(Some(file));
+            return Ok(());
         }
         let keys = folder.disk.keys_of(&folder.path);
-        let (frame, new_end) = codec::encode(Some((stored, *end)), &wanted, keys.as_ref());
+        let (frame, new_end) = codec::encode(Some((&before, *end)), wanted, keys.as_ref());
+        let segments = stored.segments.len() - before.segments.len() + wanted.segments.len();
+        if new_end.length > self.length_limit(wanted, segments, new_end) {
+            match self.rewrite(folder, self.changed_by(&change)) {
+                // The edit may be the one that lets retention free the disk.
+                Err(StorageError::NoSpace) if new_end.length <= MAX_MANIFEST_BYTES => {}
+                rewritten => return rewritten,
+            }
+        }
+        self.append(&file, frame, &change, new_end)
+    }
+
+    fn append(
+        &mut self,
+        file: &NamedFile,
+        frame: Bytes,
+        change: &ManifestChange,
+        new_end: ChainEnd,
+    ) -> Result<(), StorageError> {
+        let (stored, end) = self.stored.as_mut().expect("an edit continues a stored manifest");
         if self.length > end.length {
             file.set_len(end.length)?;
         }
@@ -112,22 +127,44 @@ impl ManifestFile {
             self.length = file.len().unwrap_or(u64::MAX);
             return Err(error);
         }
+        change.apply(stored);
+        *end = new_end;
         self.length = new_end.length;
-        self.stored = Some((wanted, new_end));
-        Ok(Some(file))
+        Ok(())
+    }
+
+    /// The length above which a file with so many `segments` is rewritten.
+    fn length_limit(&self, manifest: &Manifest, segments: usize, end: ChainEnd) -> u64 {
+        let first_segments = self.first_segments.max(1) as u64;
+        let state_bytes = end.first_length * first_segments.min(segments as u64) / first_segments;
+        let hash = crc32c::crc32c_append(manifest.id.index.cast_unsigned(), &manifest.id.topic.0.0);
+        (2 * state_bytes + SLACK_BYTES + u64::from(hash) % SLACK_BYTES).min(MAX_MANIFEST_BYTES)
+    }
+
+    /// The whole manifest after a change.
+    fn changed_by(&self, change: &ManifestChange) -> Manifest {
+        let mut whole = self.stored().unwrap_or(&change.wanted).clone();
+        change.apply(&mut whole);
+        whole
     }
 
     /// Durably replaces the file by one with a single edit.
+    ///
+    /// # Errors
+    /// [`StorageError::NoSpace`] also for a manifest that a start would refuse. Retention makes room in both cases.
     pub(crate) fn rewrite(
         &mut self,
         folder: &Folder,
         wanted: Manifest,
     ) -> Result<(), StorageError> {
         let (frame, end) = codec::encode(None, &wanted, folder.disk.keys_of(&folder.path).as_ref());
+        if end.length > MAX_MANIFEST_BYTES {
+            let path = folder.path.display();
+            log_limited!(error, path, %path, "a partition has too many segments for its manifest, so its log directory refuses appends; lower the topic's retention, and raise segment.ms and segment.bytes");
+            return Err(StorageError::NoSpace);
+        }
         folder.replace(MANIFEST, frame)?;
-        self.length = end.length;
-        self.stored = Some((wanted, end));
-        self.rewrites = self.rewrites.wrapping_add(1);
+        *self = ManifestFile::of(Some((wanted, end)), end.length);
         Ok(())
     }
 }

@@ -130,9 +130,6 @@ impl StoreInner {
         let opened = recovery::open(&params, named).map_err(|failure| failure.error)?;
         let Some(loaded) = opened else { return Ok(()) };
         let id = loaded.id;
-        if loaded.scanned > 0 && directory.can_sync_all {
-            directory.sync_all()?;
-        }
         let topic = named.key.0.clone();
         let log = open.new_log(id, topic, loaded.state, loaded.manifest);
         log.verify_suspects(&loaded.suspects);

@@ -256,7 +256,7 @@ impl StoreInner {
                 return;
             }
             if work.recovery_points {
-                let emptied = directory.journal.empty_if_quiet(&**directory);
+                let emptied = directory.journal.clear_if_quiet(&**directory);
                 emptied.unwrap_or_else(|error| directory.fail_if_broken(&error));
             }
             match checkpoints::write(directory, &duties).and_then(|()| directory.shrink_table()) {

@@ -210,7 +210,6 @@ impl StoreInner {
                 open.directory.fail(error);
             }
         })?;
-        open.directory.note_unsynced_log(&state.directory_unsynced);
         let log = open.new_log(id, topic, state, manifest);
         let mut logs = self.logs.write();
         if self.closed.load(Ordering::SeqCst) {
@@ -271,8 +270,8 @@ impl StoreInner {
         let settings = Arc::new(job.settings.clone());
         let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
         let first = Segment::active(files, &settings, &self.context.host);
-        let state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
-        state.directory_unsynced.store(true, Ordering::Relaxed);
+        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
+        state.directory_unsynced = true;
         Ok((state, manifest))
     }
 }

@@ -1,8 +1,8 @@
 //! Moves a log to another directory of the same broker while it is used (KIP-113).
 //!
 //! The files are copied into a directory whose name ends in `-future`, and so is what is appended
-//! meanwhile. At the end the log's writer copies the rest while appends are refused. Callers keep
-//! the same [`Log`].
+//! meanwhile. At the end the log refuses appends while the rest is copied. The writer copies nothing, so the other
+//! logs of the directory do not wait. Callers keep the same [`Log`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use millrace_host::{Mutex, TokenBucket, Worker, log_grouped};
 use millrace_model::{DirectoryId, PartitionId};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use super::{Store, StoreInner};
@@ -21,12 +21,17 @@ use crate::error::{IoContext, StorageError};
 use crate::file_copy::LogCopy;
 use crate::files::Folder;
 use crate::log::{Log, LogMode};
+use crate::manifest::file::ManifestFile;
 use crate::names::{FUTURE_DIRECTORY, FileKind};
 use crate::segment_files::SegmentFiles;
+use crate::trash;
 use crate::writer::{Job, Relocation};
 
-/// When a round copies no more than this, the writer refuses appends and copies the rest.
+/// When a round copies no more than this, the log refuses appends and the rest is copied.
 const LAST_BYTES: u64 = 4 << 20;
+
+/// Most bytes of batches that are copied while appends are refused. Compaction may have replaced copied segments.
+const MAX_LAST_BYTES: u64 = 64 << 20;
 
 /// Pause after an attempt that found no space, or a log that was being changed.
 const RETRY: Duration = Duration::from_millis(500);
@@ -239,14 +244,15 @@ fn should_continue(inner: &StoreInner, moving: &LogMove) -> bool {
 }
 
 /// The files that can be copied while the log is in use, each with the length that will not change:
-/// the written batches of every segment, and the indexes of complete ones.
+/// the written batches of every segment, and the other files of complete ones. A key index is made anew.
 fn stable_files(log: &Log) -> Vec<(Arc<SegmentFiles>, FileKind, u64)> {
     let mut files = Vec::new();
     for segment in log.state().live_segments() {
         files.push((segment.files.clone(), FileKind::Log, segment.written));
         if segment.is_complete {
-            let indexes = [FileKind::Index, FileKind::TimeIndex];
-            files.extend(indexes.map(|kind| (segment.files.clone(), kind, u64::MAX)));
+            let others = FileKind::ALL.into_iter();
+            let others = others.filter(|kind| ![FileKind::Log, FileKind::KeyIndex].contains(kind));
+            files.extend(others.map(|kind| (segment.files.clone(), kind, u64::MAX)));
         }
     }
     files
@@ -266,7 +272,7 @@ async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result
     loop {
         let mut moved = 0;
         for (segment, kind, upto) in stable_files(log) {
-            loop {
+            while !copy.has_copied(&segment, kind, upto) {
                 if !should_continue(inner, moving) {
                     return Err(StorageError::Deleted);
                 }
@@ -289,9 +295,69 @@ async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result
             synced = true;
         }
     }
+    let (reply, frozen) = oneshot::channel();
+    log.begin_change(LogMode::Moving, Job::Freeze(log.clone(), reply))?;
+    let mut moved = frozen.await.unwrap_or_else(|_| log.directory().writer_gone());
+    if moved.is_ok() {
+        moved = finish(log, moving, copy).await.inspect_err(|_| moving.to.drop_row(log.id()));
+    }
+    log.reopen();
+    moved
+}
+
+/// Completes the copy of a frozen log, and switches the log to it. On an error the log stays in its directory.
+async fn finish(log: &Arc<Log>, moving: &LogMove, copy: LogCopy) -> Result<(), StorageError> {
+    let tasks = &log.context.host.tasks;
+    let from = log.directory();
+    let frozen = log.clone();
     let to = moving.to.clone();
-    let wanted = Box::new(Relocation { log: log.clone(), to, writer: moving.writer.clone(), copy });
-    log.change(LogMode::Moving, |reply| Job::Relocate(wanted, reply)).await
+    let manifest = tasks.blocking(move || complete_copy(&frozen, &to, copy)).await?;
+    let wanted = Box::new(Relocation {
+        log: log.clone(),
+        to: moving.to.clone(),
+        writer: moving.writer.clone(),
+        future: moving.future.clone(),
+        manifest,
+    });
+    let old_folder = log.ask(|reply| Job::Relocate(wanted, reply)).await?;
+    let delay = log.settings().file_delete_delay();
+    // The log changes again only after this sync, so a start never prefers the old folder.
+    let discard = move || match from.check_online().and_then(|()| from.sync_names()) {
+        Ok(()) => {
+            let due = from.context.host.clock.now() + delay;
+            from.trash.lock().add(due, old_folder, trash::Kind::Directory);
+            from.context.maintenance_wakeup.notify_one();
+        }
+        Err(error) => from.fail(&error),
+    };
+    tasks.blocking(discard).await;
+    Ok(())
+}
+
+/// Copies what is missing of a frozen log, and gives the copy a manifest and a row, all durably. Waits for the disk.
+fn complete_copy(
+    log: &Log,
+    to: &Directory,
+    mut copy: LogCopy,
+) -> Result<ManifestFile, StorageError> {
+    let state = log.state();
+    let segments: Vec<_> = (0..state.segments.len()).map(|place| state.view(place)).collect();
+    drop(state);
+    if copy.missing_bytes(&segments) > MAX_LAST_BYTES {
+        return Err(StorageError::Busy);
+    }
+    copy.complete(&log.folder(), &segments)?;
+    let mut manifest = ManifestFile::default();
+    let wanted = log.manifest_of(&mut log.state());
+    // This syncs the names in the folder too.
+    manifest.rewrite(&copy.target, wanted)?;
+    let row = log.directory().table.lock().get(log.id()).cloned();
+    if let Some(row) = row {
+        to.table.lock().put_awake(log.id(), row);
+    }
+    // This also makes the removal of a former namesake's row durable.
+    to.flush_table()?;
+    Ok(manifest)
 }
 
 /// Keeps to `replica.alter.log.dirs.io.max.bytes.per.second`, together with all other moves.

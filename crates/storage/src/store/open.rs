@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
+use millrace_host::disk::Cache;
 use millrace_host::task::joined;
 use millrace_host::{Mutex, RwLock};
 use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId};
@@ -23,7 +24,7 @@ use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
-use crate::journal::{self, Cache, Journal};
+use crate::journal::{self, Journal};
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::legacy;
@@ -274,23 +275,20 @@ fn lock_directory(
     let runs = &context.options.runs;
     legacy::directory::convert(&folder, runs.current)?;
     let has_failed = !disk.exists(&path.join(SOUND));
-    let FoundTable { table, file: table_file, stop } = file::read(&folder, runs, has_failed)?;
-    let maybe_unsynced = has_failed && stop.is_none();
+    let table_cache = if has_failed { Cache::Doubtful } else { Cache::Trusted };
+    let FoundTable { table, file: table_file, stop } = file::read(&folder, runs, table_cache)?;
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays)?;
     let losses = Losses::read(context.folder(path))?;
-    let can_sync_all = root.syncfs_reports_errors();
     // An encrypted segment takes no appends from a later process, so a replay could not write to it.
-    let can_journal = can_sync_all && disk.keys_of(path).is_none();
+    let can_journal = disk.keys_of(path).is_none();
     let directory = Directory {
         journal: Journal::new(folder, if can_journal { context.options.journal_bytes } else { 0 }),
+        allows_direct_writes: root.suits_direct_writes() && !context.options.followers_serve_reads,
         context,
         path: path.to_owned(),
         id,
-        maybe_unsynced,
-        can_sync_all,
-        closed_unsynced: Default::default(),
-        file_system_syncs: Default::default(),
+        cache: if stop.is_some() { Cache::Trusted } else { table_cache },
         name_syncs: Default::default(),
         root,
         guard: Mutex::new(Some(guard)),
@@ -314,8 +312,6 @@ fn lock_directory(
         agenda: Agenda::default(),
         kept: Mutex::default(),
         has_logs_awaiting_space: AtomicBool::new(false),
-        unsynced_logs: Mutex::default(),
-
         checkpoint_wanted: AtomicBool::new(false),
         rows_changed: AtomicBool::new(true),
         trash: Mutex::default(),
@@ -330,8 +326,7 @@ fn replay_journals(locked: &[LockedDirectory]) {
     let directories = || locked.iter().map(|found| &found.directory);
     let roots = Vec::from_iter(directories().map(|one| one.context.folder(&one.path)));
     for (directory, root) in directories().zip(&roots) {
-        let cache = if directory.maybe_unsynced { Cache::Doubtful } else { Cache::Trusted };
-        match journal::replay(root, &roots, cache) {
+        match journal::replay(root, &roots, directory.cache) {
             Ok(()) => {}
             Err(StorageError::NoSpace) => directory.fail(
                 "the disk is too full to restore the records from the journal. Nothing is lost: \
@@ -347,6 +342,9 @@ fn replay_journals(locked: &[LockedDirectory]) {
 fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError> {
     let mut folders = Vec::new();
     for entry in root.disk.list(&root.path).doing("listing", &root.path)? {
+        if !entry.is_directory && names::parse_partition(&entry.name).is_some() {
+            check_link(root, &entry.name)?;
+        }
         if !entry.is_directory || entry.name == CLUSTER_METADATA {
             continue;
         }
@@ -361,4 +359,18 @@ fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError>
         }
     }
     Ok(Listing::of(folders))
+}
+
+/// Fails if the entry `name` is a symbolic link without a target. The partition's disk is probably not mounted, and
+/// a start without that disk would drop the partition's entries in the journal.
+fn check_link(root: &Folder, name: &str) -> Result<(), StorageError> {
+    let path = root.path.join(name);
+    if root.disk.exists(&path) {
+        return Ok(());
+    }
+    Err(StorageError::Offline(format!(
+        "{} is a symbolic link whose target is missing. Mount the disk that has the partition's directory, and \
+         start the broker again. If that disk is lost, remove the link",
+        path.display()
+    )))
 }

@@ -1,11 +1,11 @@
 //! Opens the logs of one directory, on several threads.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::{Cache, OpenMode};
 use millrace_host::task::joined;
 use millrace_host::{Mutex, log_grouped, log_limited};
 use millrace_model::{PartitionId, TopicName};
@@ -15,6 +15,7 @@ use super::matching::AwakeFolders;
 use super::open::PartitionDirectory;
 use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IfExists, IoContext, OpenFailure, StorageError};
+use crate::file_syncs::{self, FileSyncs};
 use crate::files::Folder;
 use crate::legacy;
 use crate::log_loader::{self, LoadParams, LoadedLog};
@@ -45,6 +46,14 @@ struct Recovery {
     recovered: Mutex<RecoveredLogs>,
 }
 
+/// The files that may have unsynced bytes after a crash.
+#[derive(Default)]
+struct Unflushed {
+    files: Vec<PathBuf>,
+    /// About the bytes that must be scanned.
+    bytes: u64,
+}
+
 /// Opens the logs of a directory that are not dormant.
 pub(super) async fn all(awake: AwakeFolders) -> (Arc<Directory>, RecoveredLogs) {
     let AwakeFolders { directory, clean, folders: partitions } = awake;
@@ -57,18 +66,26 @@ pub(super) async fn all(awake: AwakeFolders) -> (Arc<Directory>, RecoveredLogs) 
     let by_logs = (total / LOGS_FOR_A_THREAD).clamp(LEAST_THREADS, MOST_THREADS);
     let threads = options.recovery_threads.unwrap_or(by_logs).clamp(1, total.max(1));
     if !clean && total > 0 {
-        let bytes = work.on_threads(threads, Recovery::measure_each).await;
-        work.params.progress.begin(bytes.into_iter().sum());
+        let unflushed = work.on_threads(threads, Recovery::measure_each).await;
+        work.params.progress.begin(unflushed.iter().map(|found| found.bytes).sum());
+        let directory = directory.clone();
+        tasks.blocking(move || settle(&directory, unflushed)).await;
     }
     work.on_threads(threads, Recovery::open_each).await;
     let mut recovered = std::mem::take(&mut *work.recovered.lock());
     recovered.logs.sort_by_key(|(_, log)| log.id);
     directory.has_logs_awaiting_space.store(!recovered.waiting.logs.is_empty(), Ordering::Relaxed);
-    let scanned = recovered.logs.iter().any(|(.., log)| log.scanned > 0);
     let all_opened = recovered.failed.is_empty();
     let is_short = recovered.logs.iter().any(|(_, log)| log.state.missing_records_end.is_some());
+    let mut syncs = FileSyncs::default();
+    for (_, log) in &recovered.logs {
+        add_scanned(&mut syncs, log, !clean);
+    }
+    let has_changed =
+        directory.cache == Cache::Doubtful || recovered.logs.iter().any(|(_, log)| log.scanned > 0);
+    let syncs = has_changed.then_some(syncs);
     let finish = move || {
-        sync_recovered(&work.params.directory, scanned, all_opened);
+        sync_recovered(&work.params.directory, syncs, all_opened);
         note_losses(&work.params, is_short || !all_opened);
     };
     tasks.blocking(finish).await;
@@ -86,18 +103,37 @@ fn note_losses(params: &LoadParams, has_incomplete_log: bool) {
     }
 }
 
-/// Syncs the recovered files and marks the directory as intact.
-fn sync_recovered(directory: &Directory, scanned: bool, all_opened: bool) {
+/// Makes what the last run has left in the page cache durable, before the logs are read. They count as synced then.
+fn settle(directory: &Directory, unflushed: Vec<Unflushed>) {
+    let mut paths = Vec::from_iter(unflushed.into_iter().flat_map(|found| found.files));
+    paths.sort_unstable();
+    let disk = &*directory.context.host.disk;
+    directory.fail_on_error(file_syncs::settle(disk, &paths, directory.cache));
+}
+
+/// Adds the syncs that a log needs if it was scanned. With `is_settled`, its segments and its manifest need none.
+fn add_scanned(syncs: &mut FileSyncs, log: &LoadedLog, is_settled: bool) {
+    if log.scanned == 0 {
+        return;
+    }
+    let active = log.state.active();
+    let folder = &active.files.folder;
+    syncs.add_names(folder);
+    if !is_settled {
+        syncs.add_manifest(folder);
+        for base in log.state.unsynced_closed_segments.iter().chain([&active.base]) {
+            syncs.add_file(folder, names::file(*base, FileKind::Log));
+        }
+    }
+}
+
+/// Runs the syncs of the recovered logs, and marks the directory as intact.
+fn sync_recovered(directory: &Directory, syncs: Option<FileSyncs>, all_opened: bool) {
     if directory.is_offline() {
         return;
     }
-    let synced = match (scanned || directory.maybe_unsynced, directory.can_sync_all) {
-        (true, true) => directory.root.sync_filesystem(),
-        // The files of each partition are synced already, but the names of their directories are
-        // not.
-        (true, false) => directory.root.sync(),
-        (false, _) => Ok(()),
-    };
+    let sync = |syncs| directory.sync_now(syncs).and_then(|()| directory.sync_names());
+    let synced = syncs.map_or(Ok(()), sync);
     let sound = directory.path.join(SOUND);
     if let Err(error) = synced {
         directory.fail(format!("syncing what was recovered: {error}"));
@@ -161,7 +197,7 @@ impl Recovery {
     fn open_each(&self) {
         let directory = &self.params.directory;
         while let Some(named) = self.take_next() {
-            match open(&self.params, named) {
+            match open_unsynced(&self.params, named) {
                 Ok(log) => {
                     let id = log.as_ref().map(|log| log.id);
                     if let Some(expected) = named.expected.filter(|expected| Some(*expected) != id)
@@ -179,20 +215,41 @@ impl Recovery {
         }
     }
 
-    /// Measures the bytes to scan, for the progress messages.
-    fn measure_each(&self) -> u64 {
-        let directory = &self.params.directory;
-        let mut bytes = 0;
+    /// Finds the files to settle, and measures the bytes to scan.
+    fn measure_each(&self) -> Unflushed {
+        let mut unflushed = Unflushed::default();
         while let Some(named) = self.take_next() {
-            let row_end = |id| directory.table.lock().get(id).map(|row| row.log_end);
-            let point = named.expected.and_then(row_end).unwrap_or_default();
-            match log_loader::unflushed_bytes(&named.folder, point).if_exists() {
-                Err(error) if error.is_disk_failure() => directory.fail(error),
-                // Opening the log will report a lost folder and other errors.
-                measured => bytes += measured.ok().flatten().unwrap_or(0),
+            // Opening the log will report a lost folder and other errors.
+            if let Err(error) = self.measure(named, &mut unflushed).if_exists()
+                && error.is_disk_failure()
+            {
+                self.params.directory.fail(error);
             }
         }
-        bytes
+        unflushed
+    }
+
+    fn measure(
+        &self,
+        named: &PartitionDirectory,
+        unflushed: &mut Unflushed,
+    ) -> Result<(), StorageError> {
+        let directory = &self.params.directory;
+        let folder = &named.folder;
+        let row_end = |id| directory.table.lock().get(id).map(|row| row.log_end);
+        let names = folder.list()?;
+        let synced_end = named.expected.and_then(row_end).unwrap_or_default();
+        let segments = log_loader::unflushed_segments(&names, synced_end);
+        let files = match directory.cache {
+            Cache::Trusted => [&segments[..], &[MANIFEST.to_owned()]].concat(),
+            // An index may hold an unreported error too, which would fail its next sync.
+            Cache::Doubtful => names,
+        };
+        unflushed.files.extend(files.iter().map(|name| folder.path.join(name)));
+        for name in &segments {
+            unflushed.bytes += folder.open(name, OpenMode::Read)?.len()?;
+        }
+        Ok(())
     }
 
     fn note_failure(&self, named: PartitionDirectory, Failure { id, flaw, error }: Failure) {
@@ -236,15 +293,28 @@ pub(super) fn report_failure(path: &Path, why: &str) {
     log_limited!(error, path, %path, why, "cannot open a partition; its directory stays as it is until another replica has the data");
 }
 
-/// Opens a partition directory. `None` if it has neither an identity nor a batch, and was removed.
+/// Opens a partition directory while the store runs. `None` if it has neither an identity nor a batch, and was removed.
 pub(super) fn open(
     params: &LoadParams,
     named: &PartitionDirectory,
 ) -> Result<Option<LoadedLog>, Failure> {
+    let loaded = open_unsynced(params, named)?;
+    if let Some(log) = loaded.as_ref().filter(|log| log.scanned > 0) {
+        let mut syncs = FileSyncs::default();
+        add_scanned(&mut syncs, log, false);
+        let synced = params.directory.sync_now(syncs).and_then(|()| params.directory.sync_names());
+        synced.map_err(|error| Failure { id: Some(log.id), ..Failure::from(error) })?;
+    }
+    Ok(loaded)
+}
+
+/// Like [`open`], and leaves the syncs of a scanned log to the caller.
+fn open_unsynced(
+    params: &LoadParams,
+    named: &PartitionDirectory,
+) -> Result<Option<LoadedLog>, Failure> {
     let PartitionDirectory { folder, key, expected } = named;
-    let read =
-        if params.maybe_unsynced { ManifestFile::read_from_disk } else { ManifestFile::read };
-    let file = read(folder)?;
+    let file = ManifestFile::read(folder)?;
     let found = match file.stored() {
         Some(manifest) => Some(manifest.id),
         None => legacy::import::topic_id(folder, Some(key.1))?
@@ -261,12 +331,7 @@ pub(super) fn open(
     }
     drop(table);
     let failed = |error| Failure { id: Some(id), ..Failure::from(error) };
-    let log = log_loader::open(folder, key, id, params, file).map_err(failed)?;
-    if log.scanned > 0 && !params.directory.can_sync_all {
-        let synced = folder.list().and_then(|names| folder.sync_named(&names));
-        synced.and_then(|()| folder.sync()).map_err(failed)?;
-    }
-    Ok(Some(log))
+    log_loader::open(folder, key, id, params, file).map(Some).map_err(failed)
 }
 
 /// Handles a folder of which neither a manifest nor a row tells the partition.

@@ -69,14 +69,10 @@ fn load(
     }
     let named = PartitionDirectory { folder, key: row.name(id), expected: Some(id) };
     // The files were synced before the log got its row. A file that has grown since is scanned.
-    let params =
-        LoadParams { maybe_unsynced: false, ..LoadParams::new(directory.clone(), true, 1) };
+    let params = LoadParams::new(directory.clone(), true, 1);
     let loaded = recovery::open(&params, &named)?;
     if loaded.as_ref().is_some_and(|loaded| loaded.id != id) {
         return Err(StorageError::corrupt(&named.folder.path, "it names another topic").into());
-    }
-    if directory.can_sync_all && loaded.as_ref().is_some_and(|loaded| loaded.scanned > 0) {
-        directory.sync_all()?;
     }
     Ok(loaded)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use millrace_host::Mutex;
-use millrace_host::disk::{self, OpenMode};
+use millrace_host::disk::{self, Cache, OpenMode};
 use millrace_model::{BrokerEpoch, PartitionId};
 
 use super::codec::{self, HEAD_BYTES, StoredTable};
@@ -46,7 +46,7 @@ pub(crate) struct FoundTable {
 pub(crate) fn read(
     root: &Folder,
     runs: &OwnRuns,
-    maybe_unsynced: bool,
+    cache: Cache,
 ) -> Result<FoundTable, StorageError> {
     let lost =
         || FoundTable { table: Table::of(BTreeMap::new()), file: TableFile::default(), stop: None };
@@ -54,11 +54,8 @@ pub(crate) fn read(
         return Ok(lost());
     };
     // A killed process may have left changes in the page cache only. This run builds on them.
-    file.sync()?;
+    disk::settle(&*file.handle, cache).doing("syncing", &file.path)?;
     root.sync()?;
-    if maybe_unsynced {
-        file.handle.drop_cache().doing("syncing", &file.path)?;
-    }
     let content = file.read(|file| files::read_whole(file, MAX_TABLE_BYTES))?.unwrap_or_default();
     if let Some(version) = codec::later_version(&content) {
         let why = format!("it has version {version} of a later release; start that release");

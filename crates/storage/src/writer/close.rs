@@ -1,19 +1,25 @@
 //! The clean shutdown of a directory: all files are written, synced and complete, so that the next
 //! start does not scan them.
-//!
-//! Files are opened one at a time, since there may be more logs than file descriptors.
 
 use std::sync::Arc;
 
 use millrace_model::Offset;
 
 use super::Writer;
-
 use crate::error::{IfExists, StorageError};
-use crate::log::Log;
-use crate::manifest::file::ManifestFile;
+use crate::file_syncs::FileSyncs;
+use crate::log::{Announce, Log};
 use crate::names::{self, FileKind};
 use crate::producers;
+
+/// The files that a start reads beside the batches of a segment. A key index is never synced.
+const INDEX_KINDS: [FileKind; 5] = [
+    FileKind::Index,
+    FileKind::TimeIndex,
+    FileKind::TimeChecksum,
+    FileKind::TxnIndex,
+    FileKind::TxnChecksum,
+];
 
 impl Writer {
     /// Completes the files of these logs, which are in `LogMode::Closed`.
@@ -26,23 +32,26 @@ impl Writer {
             return Err(StorageError::NoSpace);
         }
 
-        logs.iter().try_for_each(|log| self.complete(log))?;
+        // First, so that the last edits list the batches as synced.
         self.directory.journal.empty(&*self.directory)?;
-        self.sync_dirty_files()?;
-        if !self.directory.can_sync_all {
-            logs.iter().try_for_each(|log| log.folder().sync())?;
-            self.directory.sync_names()?;
+        let mut syncs = FileSyncs::default();
+        for log in logs {
+            self.complete(log)?;
+            add_completed(&mut syncs, log);
         }
+        self.directory.sync_now(syncs)?;
+        self.directory.sync_names()?;
         for log in logs {
             let mut state = log.state();
-            state.synced_end = state.written_end;
-            state.durable_end = state.written_end;
+            let end = state.written_end;
+            state.durable_end = end;
+            state.raise_synced_end(end);
             state.unsynced_closed_segments.clear();
         }
         Ok(())
     }
 
-    /// Completes the files of one log, and syncs them unless the whole file system is synced later.
+    /// Completes the files of one log. The caller syncs them; see [`add_completed`].
     pub(super) fn complete(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         let mut state = log.state();
         state.active_mut().add_time();
@@ -56,7 +65,6 @@ impl Writer {
             (needs_snapshot && knows_producers).then(|| producers::encode(&state.producers));
         let last_epoch = state.epoch_before(end);
         let needs_index = needs_snapshot || !index.offsets.is_empty() || !index.times.is_empty();
-        let unsynced = state.unsynced_closed_segments.clone();
         drop(state);
         if needs_index {
             log.write_index(base)?;
@@ -64,25 +72,31 @@ impl Writer {
         log.write_time_checksum(base)?;
         log.write_txn_index(base, true)?;
         if !log.state().keeps_evidence {
-            let edit = |file: &mut ManifestFile, folder: &_, wanted| file.edit(folder, wanted);
             // A folder that was removed is damage of one log, and the next start finds it.
-            log.with_manifest(|state| Ok(log.manifest_of(state)), edit).if_exists()?;
+            log.edit_manifest(|state| Ok(log.change_of(state, Announce::Always))).if_exists()?;
         }
-        let folder = log.folder();
         if let Some(content) = snapshot {
             let content = log.tag_snapshot(content, end, last_epoch);
-            let file = folder.write(&names::file(end, FileKind::Snapshot), content)?;
-            if !self.directory.can_sync_all {
-                file.sync()?;
-            }
+            log.folder().write(&names::file(end, FileKind::Snapshot), content)?;
             log.state().snapshot_end = end;
         }
-        if self.directory.can_sync_all {
-            return Ok(());
-        }
-        for base in unsynced.into_iter().chain([base]) {
-            folder.sync_files(base, &FileKind::ALL)?;
-        }
-        folder.sync_manifest()
+        Ok(())
     }
+}
+
+/// Adds the syncs that a log needs after [`Writer::complete`], apart from that of its folder's name.
+pub(super) fn add_completed(syncs: &mut FileSyncs, log: &Log) {
+    let state = log.state();
+    let folder = log.folder();
+    state.unsynced_segments().for_each(|segment| syncs.add_batches(segment));
+    let bases = || state.unsynced_closed_segments.iter().copied().chain([state.active().base]);
+    for base in bases() {
+        INDEX_KINDS.into_iter().for_each(|kind| syncs.add_file(&folder, names::file(base, kind)));
+    }
+    let newest = Some(state.snapshot_end).filter(|end| *end > state.active().base);
+    for offset in bases().chain(newest) {
+        syncs.add_file(&folder, names::file(offset, FileKind::Snapshot));
+    }
+    syncs.add_manifest(&folder);
+    syncs.add_names(&folder);
 }

@@ -7,13 +7,14 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Offset, Planted};
 
-use super::{Writer, dirty_keys};
+use super::Writer;
 use crate::batch;
 use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
+use crate::file_syncs::FileSyncs;
 use crate::index::{self, OffsetEntry, TimeEntry, TimeSummary};
 use crate::journal::JournalUse;
 use crate::log::{History, Log, LogState, SegmentSearch};
@@ -183,7 +184,7 @@ impl Writer {
         let committed = state.high_watermark.min(cut.end);
         let identity = state.identity(log.id());
         drop(state);
-        retired.iter().for_each(|segment| self.close_files(log, segment));
+        retired.iter().for_each(|segment| segment.close());
         remove_files(log, |base, kind| match kind {
             FileKind::Snapshot => base > cut.end,
             FileKind::Log | FileKind::Index | FileKind::TimeIndex => base > cut.segment,
@@ -225,16 +226,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs all files of a log.
-    fn sync_log(&mut self, log: &Log) -> Result<(), StorageError> {
-        self.directory.sync_closed_files(log.number)?;
-        let journaled = log.state().journaled_segment();
-        self.mark_dirty(log, journaled.as_deref())?;
-        let own = dirty_keys(log);
-        for (_, file) in self.dirty.extract_if(own, |_, _| true) {
-            file.sync_data().doing("syncing", &log.path())?;
+    /// Syncs the batches of a log and the names of its files.
+    fn sync_log(&self, log: &Log) -> Result<(), StorageError> {
+        let mut syncs = FileSyncs::default();
+        if !Planted::JournaledSegmentNotSynced.is_here() {
+            log.state().unsynced_segments().for_each(|segment| syncs.add_batches(segment));
         }
-        checkpoints::sync_dir_entries(log)
+        checkpoints::sync_with_folders(&self.directory, syncs, &[log])
     }
 
     /// An error in the middle of a change takes the directory offline, even if the disk is only
@@ -250,7 +248,7 @@ impl Writer {
 
     /// Truncates the segment's file, durably, and its indexes, and loads it again.
     fn truncate_segment(
-        &mut self,
+        &self,
         log: &Log,
         files: &Arc<SegmentFiles>,
         cut: &TruncationPoint,
@@ -261,8 +259,8 @@ impl Writer {
         let folder = &files.folder;
         let file = files.open_to_write()?;
         file.set_len(size)?;
-        self.dirty.insert((log.number, base), file.handle.clone());
-        self.sync_log(log)?;
+        file.sync()?;
+        checkpoints::sync_dir_entries(log)?;
         let end = cut.relative_end();
         index::truncate(folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
         index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
@@ -331,7 +329,7 @@ impl Writer {
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
         let files = retired[0].sibling(base);
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
-        self.sync_log(log)?;
+        checkpoints::sync_dir_entries(log)?;
 
         let now = self.context.host.clock.wall();
         let mut state = log.state();
@@ -363,7 +361,6 @@ impl Writer {
 
     /// Drops the pending writes and the tail, and retires and closes all segments.
     fn drop_segments(&mut self, log: &Log) -> Vec<Arc<SegmentFiles>> {
-        self.directory.closed_unsynced.lock().remove(log.number);
         self.stalled.remove(&log.number);
         let mut state = log.state();
         let retired = state.retire_from(0);
@@ -372,7 +369,7 @@ impl Writer {
         drop(state);
         self.directory.queued_bytes.fetch_sub(pending.bytes(), Ordering::Relaxed);
         pending.answer(&Err(StorageError::Deleted));
-        self.close_all_files(log, &retired);
+        retired.iter().for_each(|segment| segment.close());
         retired
     }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use millrace_host::Worker;
 use millrace_model::{Offset, Planted};
 
-use super::{Job, Reply, Writer};
+use super::{Job, Reply, Writer, close};
 use crate::directory::Directory;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
+use crate::file_syncs::FileSyncs;
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
 
@@ -80,35 +81,28 @@ pub(super) fn start_syncer(directory: Arc<Directory>) -> Worker<Vec<Preparation>
 
 fn sync(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
     directory.check_online()?;
-    // A descriptor of its own, so that the writer's descriptor still reports a failed write.
-    let path = &directory.path;
-    let root = directory.context.host.disk.open_directory(path).doing("opening", path)?;
+    let mut syncs = FileSyncs::default();
     for log in logs {
-        match finish_folder(directory, log) {
+        match remove_deleted_files(log) {
+            Ok(()) => close::add_completed(&mut syncs, log),
             // The log was deleted or moved, so it will not sleep.
-            Ok(()) | Err(StorageError::Replaced) => {}
+            Err(StorageError::Replaced) => {}
             Err(error) => return Err(error),
         }
     }
-
     if Planted::AsleepBeforeSync.is_here() {
         return Ok(());
     }
-    let synced = if directory.can_sync_all { root.sync_filesystem() } else { root.sync() };
-    // The data may be lost even if the error says only that the disk is full.
-    synced.doing("syncing", path).inspect_err(|error| directory.fail(error))
+    directory.sync_in_background(syncs)?;
+    directory.sync_names()
 }
 
-/// Removes the files that wait for `file.delete.delay.ms`: after a restart they would stay until the
-/// log wakes. Syncs the names, unless the whole file system is synced later.
-fn finish_folder(directory: &Directory, log: &Log) -> Result<(), StorageError> {
+/// Removes the files that wait for `file.delete.delay.ms`: after a restart they would stay until the log wakes.
+fn remove_deleted_files(log: &Log) -> Result<(), StorageError> {
     let folder = log.folder();
-    for name in folder.list()?.iter().filter(|name| names::is_deleted_segment(name)) {
-        folder.remove(name)?;
-    }
-    // Each sleep adds an edit, and the log may never be awake at a checkpoint.
-    if log.place().manifest.lock().has_doubled() {
-        log.update_manifest()?;
-    }
-    if directory.can_sync_all { Ok(()) } else { folder.sync() }
+    let names = folder.list()?;
+    names
+        .iter()
+        .filter(|name| names::is_deleted_segment(name))
+        .try_for_each(|name| folder.remove(name))
 }

@@ -2,7 +2,7 @@
 
 use millrace_model::Offset;
 
-use super::Writer;
+use super::{Job, MAX_SEGMENTS_IN_A_JOB, Writer};
 use crate::error::{IfExists, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
@@ -11,16 +11,19 @@ use crate::trash;
 
 impl Writer {
     /// Takes the segments before `start` out of the log, and discards their files.
-    pub(super) fn remove_deleted(&mut self, log: &Log, start: Offset) -> Result<(), StorageError> {
+    pub(super) fn remove_deleted(&self, log: &Log, start: Offset) -> Result<(), StorageError> {
         let mut state = log.state();
-        if matches!(state.mode, LogMode::Deleted | LogMode::Closed | LogMode::Dormant)
-            || self.directory.is_offline()
-        {
+        // A move reads the files, and asks for the removal again when it ends.
+        if !matches!(state.mode, LogMode::Open | LogMode::Changing) || self.directory.is_offline() {
             return Ok(());
         }
         let deleted = &state.segments[..state.floor(start.min(state.log_start))];
         // A segment stays while writes to it are pending.
-        let count = deleted.iter().take_while(|segment| segment.written == segment.size).count();
+        let written = deleted.iter().take_while(|segment| segment.written == segment.size);
+        let count = written.take(MAX_SEGMENTS_IN_A_JOB).count();
+        if count == MAX_SEGMENTS_IN_A_JOB {
+            log.submit(Job::RemoveDeleted(log.arc(), start));
+        }
         let removed: Vec<_> = state.segments.drain(..count).map(|segment| segment.files).collect();
         removed.iter().for_each(|files| files.retire());
         let first = state.segments[0].base;
@@ -36,12 +39,12 @@ impl Writer {
     /// removed at once. Otherwise another thread removes them, since that takes long for large
     /// files.
     pub(super) fn discard(
-        &mut self,
+        &self,
         log: &Log,
         segment: &SegmentFiles,
         kinds: &[FileKind],
     ) -> Result<(), StorageError> {
-        self.close_files(log, segment);
+        segment.close();
         let folder = &segment.folder;
         let delay = log.settings().file_delete_delay();
         let waits = !self.directory.is_full() && self.directory.trash.lock().takes_more();

@@ -15,8 +15,9 @@ use crate::checkpoints;
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
-use crate::log::{Log, LogMode, LogState};
-use crate::manifest::{Growth, LogFacts, Manifest, SegmentEntry};
+use crate::log::{Announce, Log, LogMode, LogState};
+use crate::manifest::change::ManifestChange;
+use crate::manifest::{Growth, LogFacts, SegmentEntry};
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
@@ -39,6 +40,8 @@ pub(crate) struct Replacement {
     pub(crate) dropped_marker: bool,
     /// The end of the last batch that has lost a tombstone or a marker; 0 if none has.
     pub(crate) dropped_end: Offset,
+    /// Compaction has read the keys up to this offset. It is 0 for an erasure.
+    pub(crate) mapped_end: Offset,
 }
 
 /// Removes the files of a compacted segment that will not be used.
@@ -92,20 +95,22 @@ impl Replacement {
     }
 
     /// Allows the gaps of the new segment, and notes its dropped tombstones.
+    ///
+    /// The same edit notes how far the log is compacted, since compaction replaces the segments in their order. If a
+    /// crash could separate the two, the next compaction would take the gaps for tombstones that another replica has
+    /// dropped, and replicas that are behind would copy the whole log.
     fn update(&self, facts: &mut LogFacts) {
+        facts.compacted_end = facts.compacted_end.max(self.end().min(self.mapped_end));
         facts.gaps_end = facts.gaps_end.max(self.end());
         facts.dropped_end = facts.dropped_end.max(self.dropped_end);
     }
 
-    /// The manifest of the log with the new segment.
-    fn manifest(&self, state: &mut LogState) -> Manifest {
-        let mut manifest = self.log.manifest_of(state);
-        let bases = self.segment.base..self.end();
-        manifest.segments.retain(|(base, _)| !bases.contains(base));
-        let place = manifest.segments.partition_point(|(base, _)| *base < bases.start);
-        manifest.segments.insert(place, (bases.start, self.entry()));
-        self.update(&mut manifest.facts);
-        manifest
+    /// The change that lists the new segment.
+    fn change(&self, state: &mut LogState) -> ManifestChange {
+        let mut change = self.log.change_of(state, Announce::IfNoneIsPending);
+        change.replace(self.segment.base..self.end(), self.entry());
+        self.update(&mut change.wanted.facts);
+        change
     }
 
     /// Puts the new segment in the place of the old ones, and retires those. Returns the new
@@ -180,12 +185,12 @@ impl Writer {
             remove_snapshots_up_to(&new.folder, new.base)?;
         }
         checkpoints::sync_dir_entries(log).map_err(|error| Writer::fatal(error, log))?;
-        log.commit_change(|state| wanted.manifest(state))
+        log.commit_change(|state| wanted.change(state))
     }
 
     /// Removes the old files, and gives the new ones their names.
     fn finish_swap(
-        &mut self,
+        &self,
         log: &Log,
         old: &[CompleteSegment],
         new: &SegmentFiles,

@@ -10,19 +10,16 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use millrace_host::{DiskFile, Mutex, Worker};
+use millrace_host::{Mutex, Worker};
 use millrace_model::{Offset, Planted};
 use tokio::time::Instant;
 
-use crate::checkpoints;
 use crate::directory::Directory;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
+use crate::file_syncs::FileSyncs;
 use crate::journal::{JournalEntry, Journaled, JournaledLog};
 use crate::log::{Log, MAX_QUEUED_BYTES, PendingWrite, Waiter};
-use crate::space;
-
-/// Open files with unsynced bytes, by the number of their log and their base. A manifest has a negative one.
-pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
+use crate::segment_files::SegmentFiles;
 
 /// A log whose written batches must be synced.
 pub(super) struct UnsyncedLog {
@@ -31,15 +28,17 @@ pub(super) struct UnsyncedLog {
     pub(super) end: Offset,
     /// The sync moves the durable end, so it is reported.
     pub(super) moves_durable_end: bool,
-    /// The written batches, if the journal may take them in place of a sync of the segment.
+    /// The written batches, if the journal takes them in place of a sync of the log's files.
     pub(super) journal: Option<JournalWrites>,
     pub(super) waiters: Vec<Waiter>,
     /// When the first of its batches was queued.
     pub(super) since: Option<Instant>,
-    /// New names in the log's directory must be synced too.
-    pub(super) unsynced_dir_entries: bool,
-    /// The log's directory and its manifest have never been synced.
-    pub(super) directory_unsynced: bool,
+    /// The segments that may have unsynced batches before `end`.
+    pub(super) segments: Vec<Arc<SegmentFiles>>,
+    /// The manifest must be synced too.
+    pub(super) has_edit: bool,
+    /// The names in the log's folder must be synced too.
+    pub(super) has_new_names: bool,
 }
 
 /// What one or more rounds have appended to the active segment of a log.
@@ -55,7 +54,6 @@ pub(super) struct JournalWrites {
 pub(super) struct Unsynced {
     /// The logs by their numbers.
     pub(super) logs: BTreeMap<u64, UnsyncedLog>,
-    pub(super) files: DirtyFiles,
     /// Bytes of the written batches.
     pub(super) bytes: usize,
 }
@@ -196,39 +194,24 @@ impl UnsyncedLog {
         });
         self.waiters.extend(later.waiters);
         self.since = self.since.or(later.since);
-        self.unsynced_dir_entries |= later.unsynced_dir_entries;
-        self.directory_unsynced |= later.directory_unsynced;
+        self.segments = later.segments;
+        self.has_edit |= later.has_edit;
+        self.has_new_names |= later.has_new_names;
     }
 }
 
 impl Unsynced {
-    /// Whether one sync of the file system replaces those of the files and folders that the journal cannot take.
-    pub(super) fn syncs_all(&self, directory: &Directory) -> bool {
-        let files = self.files.keys().filter(|(log, _)| !self.is_for_journal(*log)).count();
-        let folders = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries).count();
-        let closed = directory.closed_unsynced.lock();
-        directory.prefers_sync_all(files + folders, false)
-            || self.logs.keys().any(|log| closed.contains(*log) && !self.is_for_journal(*log))
-    }
-
-    fn is_for_journal(&self, log: u64) -> bool {
-        self.logs.get(&log).is_some_and(|unsynced| unsynced.journal.is_some())
-    }
-
-    /// Writes the journal if that saves a sync. Afterwards only the logs that it has taken have journal writes.
+    /// Writes the frame for the logs that were planned for the journal. If the disk or the journal has become full
+    /// since the plan, those logs sync their files.
     fn write_journal(&mut self, directory: &Directory) -> Result<Journaled, StorageError> {
-        let candidates = self.logs.values();
-        let writes = candidates.filter_map(|one| Some((&one.log, one.journal.as_ref()?)));
-        let writes = Vec::from_iter(writes);
-        let mut saves_sync = writes.len() > 1 && !self.syncs_all(directory);
-        saves_sync &= !Planted::AckBeforeSync.is_here();
-        let journal = &directory.journal;
+        let writes =
+            || self.logs.values().filter_map(|one| Some((&one.log, one.journal.as_ref()?)));
         let mut journaled = Journaled::No;
-        if saves_sync && journal.fits_into(space::spare_bytes(directory)) && !directory.is_offline()
+        if writes().next().is_some() && !directory.is_offline() && !Planted::AckBeforeSync.is_here()
         {
-            let entries = writes.iter().flat_map(|(log, writes)| writes.entries(log)).collect();
-            let logs = writes.iter().map(|(log, writes)| writes.journaled(log)).collect();
-            journaled = journal.write(directory, entries, logs)?;
+            let entries = writes().flat_map(|(log, writes)| writes.entries(log)).collect();
+            let logs = writes().map(|(log, writes)| writes.journaled(log)).collect();
+            journaled = directory.journal.write(directory, entries, logs)?;
         }
         if journaled == Journaled::No {
             self.logs.values_mut().for_each(|unsynced| unsynced.journal = None);
@@ -237,12 +220,12 @@ impl Unsynced {
     }
 
     fn is_empty(&self) -> bool {
-        self.logs.is_empty() && self.files.is_empty()
+        self.logs.is_empty()
     }
 
     /// Whether the writer may get further ahead of the syncs.
-    fn has_room(&self, max_files: usize) -> bool {
-        self.bytes < MAX_QUEUED_BYTES && self.files.len() < max_files
+    fn has_room(&self, max_logs: usize) -> bool {
+        self.bytes < MAX_QUEUED_BYTES && self.logs.len() < max_logs
     }
 
     fn add(&mut self, later: Unsynced) {
@@ -251,10 +234,6 @@ impl Unsynced {
             return;
         }
         self.bytes += later.bytes;
-        for (key, file) in later.files {
-            // If the file was opened again, the older descriptor reports the failed writes of both.
-            self.files.entry(key).or_insert(file);
-        }
         for (number, log) in later.logs {
             match self.logs.entry(number) {
                 Entry::Occupied(mut earlier) => earlier.get_mut().add(log),
@@ -263,26 +242,22 @@ impl Unsynced {
         }
     }
 
-    /// Syncs the files, names and directories, and closes the files.
-    fn sync(&mut self, directory: &Directory) -> Result<(), StorageError> {
-        let syncs_all = self.syncs_all(directory);
-        let files = std::mem::take(&mut self.files);
+    /// Syncs the files of the logs that the journal has not taken.
+    fn sync(&self, directory: &Directory) -> Result<(), StorageError> {
         if Planted::AckBeforeSync.is_here() {
             return Ok(());
         }
-        // A log may have got its waiter or its durability after its round began.
-        for unsynced in self.logs.values().filter(|unsynced| unsynced.directory_unsynced) {
-            checkpoints::sync_dir_entries(&unsynced.log)?;
+        let mut syncs = FileSyncs::default();
+        for unsynced in self.logs.values().filter(|unsynced| unsynced.journal.is_none()) {
+            unsynced.segments.iter().for_each(|segment| syncs.add_batches(segment));
+            if unsynced.has_edit {
+                syncs.add_manifest(&unsynced.log.folder());
+            }
+            if unsynced.has_new_names {
+                syncs.add_names(&unsynced.log.folder());
+            }
         }
-        let mut with_names = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries);
-        if syncs_all {
-            directory.sync_all()?;
-            return with_names.try_for_each(|unsynced| unsynced.log.folder().check_syncs());
-        }
-        for (_, file) in files.into_iter().filter(|((log, _), _)| !self.is_for_journal(*log)) {
-            file.sync_data().doing("syncing a log in", &directory.path)?;
-        }
-        with_names.try_for_each(|unsynced| unsynced.log.folder().sync())
+        directory.sync_now(syncs)
     }
 
     /// Moves the ends of the logs, and tells their waiters and the owner of the store.
@@ -297,7 +272,7 @@ impl Unsynced {
             if result.is_ok() {
                 let mut state = log.state();
                 if journal.is_none() {
-                    state.synced_end = state.synced_end.max(end);
+                    state.raise_synced_end(end);
                 }
                 state.durable_end = state.durable_end.max(end);
                 drop(state);
@@ -307,8 +282,6 @@ impl Unsynced {
                 let _ = waiter.send(result.clone());
             }
         }
-        if !progress.is_empty() {
-            directory.context.options.events.durable(&progress);
-        }
+        directory.report_durable(&progress);
     }
 }

@@ -334,3 +334,36 @@ fn a_compaction_without_progress_leaves_the_log_proven() {
         assert!(!restarted.log.is_unproven());
     });
 }
+
+/// Replicas that end before the dropped end must copy the whole log.
+#[test]
+fn a_power_cut_at_any_step_of_a_compaction_invents_no_dropped_tombstone() {
+    for changes in 0.. {
+        let is_done = simulate(async {
+            let sim = SimDisk::new(changes);
+            let machine = Machine::start(&sim, |_| {}).await.unwrap();
+            for _ in 0..50 {
+                let mut builder = BatchBuilder::compressed(Compression::None);
+                builder.push(NOW, Some(b"key"), Some(b"value"), &[]);
+                append_as_leader(&machine.log, builder.build().unwrap(), LeaderEpoch(0), NOW)
+                    .unwrap();
+            }
+            machine.log.make_durable().await.unwrap();
+            machine.log.note_high_watermark(machine.log.bounds().log_end);
+            sim.crash_after(changes);
+            machine.log.reconfigure(compact());
+            pass(1_000).await;
+            let is_done = sim.crashes() == 0;
+            let machine = Machine::start(&sim.synced_copy(), |_| {}).await.unwrap();
+            machine.log.note_high_watermark(machine.log.bounds().log_end);
+            machine.log.reconfigure(compact());
+            pass(1_000).await;
+            assert!(machine.log.compacted_end() > Offset::ZERO);
+            assert_eq!(machine.log.dropped_end(), Offset::ZERO, "after {changes} changes");
+            is_done
+        });
+        if is_done {
+            break;
+        }
+    }
+}

@@ -29,6 +29,8 @@ struct File {
     durable: Vec<u8>,
     /// Changes since the last sync.
     pending: Vec<FileChange>,
+    /// A write has failed in the background, and no sync has reported that yet.
+    has_unreported_error: bool,
 }
 
 enum FileChange {
@@ -269,6 +271,9 @@ impl FileTree {
                         FileChange::SetLen(len) => file.durable.resize(*len, 0),
                     }
                 }
+                if std::mem::take(&mut file.has_unreported_error) {
+                    return Err(rustix::io::Errno::IO.into());
+                }
             }
             Inode::Directory(directory) => {
                 let pending = std::mem::take(&mut directory.pending);
@@ -294,10 +299,31 @@ impl FileTree {
         Ok(())
     }
 
-    pub(super) fn sync_all(&mut self, success: bool) {
-        let inodes: Vec<InodeId> = self.inodes.keys().copied().collect();
-        for inode in inodes {
-            let _ = self.sync(inode, success);
+    pub(super) fn sync_everything(&mut self) {
+        for inode in Vec::from_iter(self.inodes.keys().copied()) {
+            // Like the command, this reports no errors.
+            let _ = self.sync(inode, true);
+        }
+    }
+
+    /// Loses the unsynced changes of all files, and has their next syncs report that.
+    pub(super) fn fail_writeback(&mut self) {
+        for inode in self.inodes.values_mut() {
+            if let Inode::File(file) = inode {
+                file.has_unreported_error |= !std::mem::take(&mut file.pending).is_empty();
+            }
+        }
+    }
+
+    /// Drops the files for which `is_evicted` from the cache, together with their unreported errors.
+    pub(super) fn evict(&mut self, is_evicted: impl Fn(InodeId) -> bool) {
+        for (_, inode) in self.inodes.iter_mut().filter(|(id, _)| is_evicted(**id)) {
+            if let Inode::File(file) = inode
+                && file.pending.is_empty()
+            {
+                file.has_unreported_error = false;
+                file.current.clone_from(&file.durable);
+            }
         }
     }
 
@@ -351,7 +377,7 @@ impl FileTree {
             Inode::File(file) => Inode::File(File {
                 current: file.durable.clone(),
                 durable: file.durable.clone(),
-                pending: Vec::new(),
+                ..File::default()
             }),
             Inode::Directory(directory) => Inode::Directory(Directory {
                 current: directory.durable.clone(),
@@ -382,6 +408,7 @@ impl FileTree {
 impl File {
     fn crash(&mut self, rng: &mut StdRng) {
         let pending = std::mem::take(&mut self.pending);
+        self.has_unreported_error = false;
         let fate = rng.random_range(0..3);
         for change in pending.iter().filter(|_| fate > 0) {
             match change {

@@ -1,5 +1,5 @@
 //! The disk calls that only Linux has: `preadv2`, `sendfile`, `sync_file_range`, `fadvise`, `fallocate`,
-//! `syncfs`, and writes with `O_DIRECT`.
+//! and writes with `O_DIRECT`.
 
 mod cached_read;
 mod cached_send;
@@ -65,29 +65,13 @@ impl SystemCalls for Linux {
         cached_send::send(file, socket, offset, len)
     }
 
-    fn sync_filesystem(directory: &File) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(directory)?)
-    }
-
-    fn syncfs_reports_errors(directory: &File) -> bool {
-        kernel_is_at_least(5, 8)
-            && rustix::fs::fstatfs(directory).is_ok_and(|stat| {
-                let kind = u32::try_from(stat.f_type & 0xffff_ffff).unwrap_or(0);
-                FILESYSTEMS_REPORTING_SYNCFS_ERRORS.contains(&kind)
-            })
+    fn suits_direct_writes(directory: &File) -> bool {
+        rustix::fs::fstatfs(directory).is_ok_and(|stat| {
+            let kind = u32::try_from(stat.f_type & 0xffff_ffff).unwrap_or(0);
+            LOCAL_FILE_SYSTEMS.contains(&kind)
+        })
     }
 }
 
-/// File systems whose syncfs writes everything and reports errors: ext4, XFS, btrfs, tmpfs. Stacked
-/// and network file systems are not among them.
-const FILESYSTEMS_REPORTING_SYNCFS_ERRORS: [u32; 4] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
-
-fn kernel_is_at_least(major: u32, minor: u32) -> bool {
-    let uname = rustix::system::uname();
-    let release = uname.release().to_string_lossy();
-    let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let found_major = numbers.next();
-    let found_minor = numbers.next();
-    (found_major, found_minor) >= (Some(major), Some(minor))
-}
+/// ext4, XFS, btrfs and tmpfs. Stacked and network file systems give direct writes other meanings and other costs.
+const LOCAL_FILE_SYSTEMS: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];

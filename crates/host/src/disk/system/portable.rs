@@ -1,8 +1,8 @@
 //! The fallbacks for systems other than Linux, such as macOS.
 //!
 //! They refuse each shortcut, so callers take the path that they also take on a Linux file system
-//! without that shortcut: they read on a blocking thread, copy records to the socket, and sync each
-//! file by itself.
+//! without that shortcut: they read on a blocking thread, copy records to the socket, and write
+//! through the page cache.
 
 use std::fs::File;
 use std::io;
@@ -57,12 +57,7 @@ impl SystemCalls for Portable {
         Ok(None)
     }
 
-    /// POSIX's `sync` may return before the data is on the disk, and reports no errors.
-    fn sync_filesystem(_directory: &File) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn syncfs_reports_errors(_directory: &File) -> bool {
+    fn suits_direct_writes(_directory: &File) -> bool {
         false
     }
 }

@@ -23,14 +23,6 @@ fn the_portable_calls_conform() {
     check::<Portable>();
 }
 
-#[test]
-fn the_portable_calls_never_claim_to_have_synced_a_file_system() {
-    let folder = tempfile::tempdir().unwrap();
-    let directory = RealDirectory::<Portable>::new(File::open(folder.path()).unwrap());
-    assert!(!directory.syncfs_reports_errors());
-    assert_eq!(directory.sync_filesystem().unwrap_err().kind(), ErrorKind::Unsupported);
-}
-
 fn check<S: SystemCalls>() {
     let checks: [fn(&dyn DiskFile); 4] = [
         cached_reads_return_the_content_or_refuse,
@@ -49,9 +41,6 @@ fn check<S: SystemCalls>() {
     let folder = tempfile::tempdir().unwrap();
     let directory = RealDirectory::<S>::new(File::open(folder.path()).unwrap());
     directory.sync().unwrap();
-    if directory.syncfs_reports_errors() {
-        directory.sync_filesystem().unwrap();
-    }
 }
 
 fn cached_reads_return_the_content_or_refuse(file: &dyn DiskFile) {

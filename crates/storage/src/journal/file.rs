@@ -1,0 +1,111 @@
+//! One of the two files of a journal.
+//!
+//! The sync of an append must also commit the file system's own journal, which takes two more round trips to the
+//! disk than the sync of an overwrite. So a file grows in steps of zeros, and most frames overwrite those.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use millrace_host::disk::OpenMode;
+
+use super::{JournalOwner, JournaledLog};
+use crate::error::StorageError;
+use crate::files::{Folder, NamedFile};
+
+/// A file grows by so many bytes at a time.
+const GROWTH_BYTES: u64 = 1 << 20;
+
+pub(super) struct JournalFile {
+    name: &'static str,
+    /// The size at which the file is full.
+    capacity: u64,
+    /// `None` while the file does not exist.
+    file: Option<NamedFile>,
+    length: u64,
+    /// Where the next frame goes.
+    pub(super) position: u64,
+    /// The logs that need the frames of this file, by their numbers.
+    pub(super) logs: BTreeMap<u64, JournaledLog>,
+    /// The file may hold records, even if no log needs them.
+    has_frames: bool,
+}
+
+/// What a checkpoint does with the file that it frees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Afterwards {
+    /// The frames stay until new ones overwrite them.
+    Reuse,
+    /// The frames go, and one step of zeros stays for the next commit.
+    Clear,
+    Remove,
+}
+
+impl JournalFile {
+    pub(super) fn missing(name: &'static str, capacity: u64) -> JournalFile {
+        let logs = BTreeMap::new();
+        JournalFile { name, capacity, file: None, length: 0, position: 0, logs, has_frames: false }
+    }
+
+    /// Writes and syncs a frame.
+    pub(super) fn append(
+        &mut self,
+        root: &Folder,
+        directory: &impl JournalOwner,
+        frame: Bytes,
+    ) -> Result<(), StorageError> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            missing => {
+                let file = missing.insert(root.open(self.name, OpenMode::Create)?);
+                self.length = 0;
+                directory.sync_names()?;
+                file
+            }
+        };
+        let end = self.position + frame.len() as u64;
+        self.has_frames = true;
+        file.write_at(frame, self.position)?;
+        if end > self.length {
+            let length = end.next_multiple_of(GROWTH_BYTES).min(self.capacity);
+            file.write_at(zeros(length - end), end)?;
+            self.length = length;
+        }
+        // The frame may be lost even if the error says only that the disk is full.
+        file.sync().inspect_err(|error| directory.fail(error))?;
+        self.position = end;
+        Ok(())
+    }
+
+    /// Prepares the file for its next use, after its segments were synced.
+    pub(super) fn free(&mut self, root: &Folder, then: Afterwards) -> Result<(), StorageError> {
+        let exists = root.disk.exists(&root.path.join(self.name));
+        if then == Afterwards::Remove || !exists {
+            // A file that another program has removed is created again.
+            self.file = None;
+            self.has_frames = false;
+            return if exists { root.remove(self.name) } else { Ok(()) };
+        }
+        let Some(file) = self.file.as_ref().filter(|_| self.has_frames) else { return Ok(()) };
+        // Otherwise records of an earlier round through the file could stay at its end for long.
+        let length = if then == Afterwards::Reuse { self.position } else { GROWTH_BYTES };
+        self.length = self.length.min(length);
+        let mut freed = file.set_len(self.length);
+        if then == Afterwards::Clear {
+            freed = freed.and_then(|()| file.write_at(zeros(self.length), 0));
+            freed = freed.and_then(|()| file.sync());
+            self.has_frames = freed.is_err();
+        }
+        match freed {
+            // btrfs needs free space even to shorten or overwrite a file.
+            Err(StorageError::NoSpace) if then == Afterwards::Clear => {
+                self.free(root, Afterwards::Remove)
+            }
+            Err(StorageError::NoSpace) => Ok(()),
+            freed => freed,
+        }
+    }
+}
+
+fn zeros(count: u64) -> Bytes {
+    BytesMut::zeroed(count as usize).freeze()
+}

@@ -1,0 +1,221 @@
+//! Decides how the batches of a round become durable. This module reads and writes nothing.
+//!
+//! On a network disk, a commit takes as long as its round trips in a row:
+//!
+//! | way | round trips | requests | bytes |
+//! |---|---|---|---|
+//! | the journal | one | one for all logs | twice |
+//! | file syncs | two or three, for any number of files | at least one for each file | once |
+//!
+//! So small writes go through the journal, and large ones sync their files.
+
+use millrace_model::Durability;
+
+/// A log with so many bytes in a round syncs its segment. Writing them twice would cost more than the sync.
+const LEAST_SYNCED_BYTES: usize = 64 << 10;
+
+/// If a round syncs files anyway, the journal saves no time, and must save at least so many file syncs.
+const LEAST_JOURNALED_BESIDE_FILES: usize = 8;
+
+/// From this size on, a follower's write passes by the page cache, which saves CPU. The writer waits for the disk in
+/// each direct write, so for a smaller one the wait would take longer than the transfer.
+const LEAST_DIRECT_BYTES: usize = 1 << 20;
+
+/// What a log directory offers at the beginning of a round.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Offer {
+    /// The most bytes that the journal can take; 0 if the directory has none.
+    pub(super) journal_bytes: usize,
+    /// The file system suits direct writes, and consumers do not read from followers.
+    pub(super) allows_direct_writes: bool,
+}
+
+/// What one log brings to a round.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    pub(super) durability: Durability,
+    /// Bytes of the batches.
+    pub(super) bytes: usize,
+    /// The batches came from the partition's leader.
+    pub(super) is_followed: bool,
+    /// A caller waits until the whole log is synced, whatever its durability.
+    pub(super) is_awaited: bool,
+    /// The log's folder has never been synced.
+    pub(super) is_new: bool,
+    pub(super) change: Change,
+}
+
+/// What becomes durable together with the batches of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    /// Nothing, and the log has a journal key.
+    OnlyBatches,
+    /// An edit of the manifest or a new file name, or the log has no journal key. The journal holds only batches.
+    Files,
+    /// A new segment.
+    Roll,
+}
+
+/// How a round treats one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LogPlan {
+    pub(super) first: FirstSync,
+    pub(super) write: WriteWay,
+    pub(super) sync: SyncWay,
+}
+
+/// What is synced before the batches are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstSync {
+    Nothing,
+    /// The edit that lists a new segment. So no crash leaves a segment that the manifest lacks, and a start that finds
+    /// one knows that the manifest is an older copy.
+    Manifest,
+    /// A new folder with its manifest, so that no durable batch is found without them.
+    Folder,
+}
+
+/// How the batches are written to their segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WriteWay {
+    /// Into the page cache.
+    Cached,
+    /// Into the page cache, and `log-writeback` sends them to the disk at an even pace.
+    Paced,
+    /// Past the page cache.
+    Direct,
+}
+
+/// What the group commit syncs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SyncWay {
+    /// Nothing. The batches count as durable once they are written.
+    Nothing,
+    /// A copy of the batches in the journal.
+    Journal,
+    /// The log's own files, with the earlier batches that are in the journal.
+    Files,
+}
+
+/// The plan for each log of a round, in the order of the `demands`.
+pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
+    let small = || demands.iter().filter(|demand| demand.fits_journal());
+    let syncs_files = demands.iter().any(|demand| demand.needs_sync() && !demand.fits_journal());
+    let uses_journal = small().map(|demand| demand.bytes).sum::<usize>() <= offer.journal_bytes
+        && (!syncs_files || small().count() >= LEAST_JOURNALED_BESIDE_FILES);
+    let plan = |demand: &Demand| LogPlan {
+        first: demand.first_sync(),
+        write: demand.write_way(offer),
+        sync: match demand.needs_sync() {
+            false => SyncWay::Nothing,
+            true if uses_journal && demand.fits_journal() => SyncWay::Journal,
+            true => SyncWay::Files,
+        },
+    };
+    demands.iter().map(plan).collect()
+}
+
+impl Demand {
+    fn needs_sync(&self) -> bool {
+        self.durability == Durability::Fsync || self.is_awaited
+    }
+
+    fn fits_journal(&self) -> bool {
+        self.durability == Durability::Fsync
+            && self.change == Change::OnlyBatches
+            && !self.is_awaited
+            && !self.is_new
+            && (1..LEAST_SYNCED_BYTES).contains(&self.bytes)
+    }
+
+    fn first_sync(&self) -> FirstSync {
+        if self.is_new && self.needs_sync() {
+            FirstSync::Folder
+        } else if self.change == Change::Roll {
+            FirstSync::Manifest
+        } else {
+            FirstSync::Nothing
+        }
+    }
+
+    fn write_way(&self, offer: Offer) -> WriteWay {
+        if self.durability == Durability::PageCache {
+            WriteWay::Paced
+        } else if self.is_followed && offer.allows_direct_writes && self.bytes >= LEAST_DIRECT_BYTES
+        {
+            // Consumers read from the leader, and the acknowledgement waits for the disk anyway.
+            WriteWay::Direct
+        } else {
+            WriteWay::Cached
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SyncWay::{Files, Journal, Nothing};
+    use super::*;
+
+    const OFFER: Offer = Offer { journal_bytes: 1 << 20, allows_direct_writes: true };
+    const SMALL: Demand = Demand {
+        durability: Durability::Fsync,
+        bytes: 1000,
+        is_followed: true,
+        is_awaited: false,
+        is_new: false,
+        change: Change::OnlyBatches,
+    };
+    const LARGE: Demand = Demand { bytes: LEAST_DIRECT_BYTES, ..SMALL };
+    const RELAXED: Demand = Demand { durability: Durability::PageCache, ..LARGE };
+
+    fn syncs(offer: Offer, demands: &[Demand]) -> Vec<SyncWay> {
+        plan_round(offer, demands).iter().map(|plan| plan.sync).collect()
+    }
+
+    fn alone(demand: Demand) -> LogPlan {
+        plan_round(OFFER, &[demand])[0]
+    }
+
+    #[test]
+    fn the_journal_takes_only_small_batches_that_need_nothing_else() {
+        assert_eq!(syncs(OFFER, &[SMALL]), [Journal]);
+        assert_eq!(syncs(OFFER, &[SMALL, RELAXED]), [Journal, Nothing]);
+        assert_eq!(syncs(Offer { journal_bytes: 1999, ..OFFER }, &[SMALL; 2]), [Files; 2]);
+        for demand in [
+            LARGE,
+            Demand { change: Change::Files, ..SMALL },
+            Demand { change: Change::Roll, ..SMALL },
+            Demand { is_new: true, ..SMALL },
+            Demand { is_awaited: true, ..SMALL },
+            Demand { is_awaited: true, ..RELAXED },
+            Demand { bytes: 0, ..SMALL },
+        ] {
+            assert_eq!(alone(demand).sync, Files, "{demand:?}");
+        }
+    }
+
+    #[test]
+    fn beside_file_syncs_the_journal_takes_only_many_logs() {
+        assert_eq!(syncs(OFFER, &[LARGE, SMALL, SMALL]), [Files; 3]);
+        let many = [&[LARGE][..], &[SMALL; LEAST_JOURNALED_BESIDE_FILES]].concat();
+        assert_eq!(syncs(OFFER, &many)[..2], [Files, Journal]);
+    }
+
+    #[test]
+    fn a_new_segment_or_folder_is_synced_before_its_batches() {
+        assert_eq!(alone(SMALL).first, FirstSync::Nothing);
+        assert_eq!(alone(Demand { is_new: true, ..SMALL }).first, FirstSync::Folder);
+        assert_eq!(alone(Demand { is_new: true, ..RELAXED }).first, FirstSync::Nothing);
+        assert_eq!(alone(Demand { change: Change::Roll, ..RELAXED }).first, FirstSync::Manifest);
+    }
+
+    #[test]
+    fn only_large_synced_writes_of_followers_are_direct() {
+        assert_eq!(alone(LARGE).write, WriteWay::Direct);
+        assert_eq!(alone(RELAXED).write, WriteWay::Paced);
+        assert_eq!(alone(SMALL).write, WriteWay::Cached);
+        assert_eq!(alone(Demand { is_followed: false, ..LARGE }).write, WriteWay::Cached);
+        let offer = Offer { allows_direct_writes: false, ..OFFER };
+        assert_eq!(plan_round(offer, &[LARGE])[0].write, WriteWay::Cached);
+    }
+}

@@ -1,0 +1,54 @@
+//! An operator has moved the folder of a partition to another disk, and has left a symbolic link.
+//! `tests/run power-cuts` cuts the power of such a disk.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use millrace_model::{BrokerEpoch, Offset};
+use millrace_storage::{LogSettings, StorageError, Store, StoreOptions};
+
+use crate::support::*;
+
+/// The options of a stopped store whose only log has one batch, and the target of that log's link.
+async fn with_linked_log(home: &tempfile::TempDir) -> (StoreOptions, PathBuf) {
+    let options = options(&home.path().join("data"), real_host(), Arc::new(Told::default()));
+    let (store, _) = Store::open(options.clone()).await.unwrap();
+    let log = store.create(partition(1, 0), &topic("t"), LogSettings::default()).await.unwrap();
+    append(&log, Batch::default());
+    store.close(BrokerEpoch(1)).await.unwrap();
+    let folder = home.path().join("data/t-0");
+    let target = home.path().join("second");
+    fs::rename(&folder, &target).unwrap();
+    std::os::unix::fs::symlink(&target, &folder).unwrap();
+    (options, target)
+}
+
+#[tokio::test]
+async fn a_linked_log_opens_as_it_was_and_its_deletion_frees_the_other_disk() {
+    let home = tempfile::tempdir().unwrap();
+    let (options, target) = with_linked_log(&home).await;
+    let (store, report) = reopen(&options).await;
+    assert!(report.is_sealed, "{report:?}");
+    assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_end, Offset(3));
+    store.delete(partition(1, 0)).await.unwrap();
+    store.close(BrokerEpoch(2)).await.unwrap();
+    drop(store);
+    reopen(&options).await;
+    assert_eq!(fs::read_dir(&target).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_until_it_is_back() {
+    let home = tempfile::tempdir().unwrap();
+    let (options, target) = with_linked_log(&home).await;
+    let unmounted = home.path().join("unmounted");
+    fs::rename(&target, &unmounted).unwrap();
+    let Err(StorageError::NoDirectory(why)) = Store::open(options.clone()).await else {
+        panic!("the store has opened without the disk");
+    };
+    assert!(why.contains("t-0 is a symbolic link whose target is missing"), "{why}");
+    fs::rename(&unmounted, &target).unwrap();
+    let (store, _) = reopen(&options).await;
+    assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_end, Offset(3));
+}
