@@ -89,6 +89,8 @@ pub struct BudgetPlan {
     pub gateway_writer_bytes: usize,
     /// `millrace.tail.bytes`.
     pub tail_bytes: usize,
+    /// `millrace.log.journal.bytes`. A start after a crash reads a journal into memory, before the node serves.
+    pub journal_bytes: usize,
     /// `millrace.remote.cache.bytes`.
     pub remote_cache_bytes: usize,
     /// `millrace.key.index.cache.bytes`.
@@ -153,6 +155,11 @@ impl BudgetPlan {
             records_bytes: bytes(parts::RECORDS).min(MAX_RECORDS_BYTES_IN_FLIGHT),
             gateway_reader_bytes: bytes(parts::GATEWAY_READERS),
             gateway_writer_bytes: bytes(parts::WRITERS_OF_A_GATEWAY),
+            journal_bytes: fitted(
+                settings,
+                broker::MILLRACE_LOG_JOURNAL_BYTES,
+                capacity.memory_bytes / 4,
+            ),
             tail_bytes: fitted(settings, broker::MILLRACE_TAIL_BYTES, bytes(parts::TAIL)),
             remote_cache_bytes: fitted(
                 settings,

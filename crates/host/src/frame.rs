@@ -18,13 +18,23 @@ impl Format {
     /// # Panics
     /// If the content has 4 GiB or more.
     pub fn encode(self, content: &[u8]) -> Bytes {
+        self.encode_with(content.len(), |out| out.put_slice(content)).into()
+    }
+
+    /// Like [`Format::encode`], for content that `write` adds to the frame. `capacity` bytes are reserved for it.
+    ///
+    /// # Panics
+    /// If the content has 4 GiB or more.
+    pub fn encode_with(self, capacity: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+        let mut out = Vec::with_capacity(HEAD_BYTES + capacity);
+        out.resize(HEAD_BYTES, 0);
+        write(&mut out);
+        let (mut head, content) = out.split_at_mut(HEAD_BYTES);
         let length = u32::try_from(content.len()).expect("a frame has far less than 4 GiB");
-        let mut out = Vec::with_capacity(HEAD_BYTES + content.len());
-        out.put_slice(&self.0);
-        out.put_u32(length);
-        out.put_u32(checksum(length, content));
-        out.put_slice(content);
-        out.into()
+        head.put_slice(&self.0);
+        head.put_u32(length);
+        head.put_u32(checksum(length, content));
+        out
     }
 
     /// The content of the frame at the beginning of `bytes`; `None` if it is cut off, damaged or of another format.

@@ -338,7 +338,7 @@ impl StoreOptions {
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
             followers_serve_reads: false,
-            journal_bytes: 64 << 20,
+            journal_bytes: 256 << 20,
             key_cache_bytes: 64 << 20,
             max_open_files: 4096,
             max_dirty_files: millrace_model::limits::MAX_DIRTY_FILES,

@@ -126,7 +126,7 @@ pub fn store_options(config: &Config, budgets: &Budgets, base: StoreOptions) -> 
     StoreOptions {
         followed_cache_bytes: settings.get(broker::MILLRACE_FOLLOWED_CACHE_BYTES),
         followers_serve_reads: config.rack_aware_reads,
-        journal_bytes: settings.get(broker::MILLRACE_LOG_JOURNAL_BYTES),
+        journal_bytes: plan.journal_bytes as u64,
         tail_budget_bytes: plan.tail_bytes,
         key_cache_bytes: plan.key_cache_bytes,
         max_open_files: plan.log_files,

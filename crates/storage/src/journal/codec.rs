@@ -43,7 +43,9 @@ pub struct JournalEntry {
 
 /// The frame with these entries, filled with zeros up to a whole number of blocks.
 pub(super) fn encode(entries: Vec<JournalEntry>) -> Bytes {
-    let mut frame = Vec::from(FORMAT.encode(&Commit { entries }.encode_to_vec()));
+    let commit = Commit { entries };
+    let write = |frame: &mut Vec<u8>| commit.encode(frame).expect("a vector has room");
+    let mut frame = FORMAT.encode_with(commit.encoded_len() + BLOCK_BYTES, write);
     frame.resize(frame.len().next_multiple_of(BLOCK_BYTES), 0);
     frame.into()
 }

@@ -12,8 +12,14 @@ use super::{JournalOwner, JournaledLog};
 use crate::error::StorageError;
 use crate::files::{Folder, NamedFile};
 
-/// A file grows by so many bytes at a time.
-const GROWTH_BYTES: u64 = 1 << 20;
+/// A file grows by zeros for so many frames of the present size. One commit waits until they are written.
+const GROWTH_FRAMES: u64 = 32;
+
+/// The most zeros that a file grows by at a time, and that a cleared file keeps.
+const MAX_GROWTH_BYTES: u64 = 1 << 20;
+
+/// A file grows by no zeros for a frame of this size. Such frames soon fill the file, which is overwritten from then on.
+const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 pub(super) struct JournalFile {
     name: &'static str,
@@ -35,7 +41,7 @@ pub(super) struct JournalFile {
 pub(super) enum Afterwards {
     /// The frames stay until new ones overwrite them.
     Reuse,
-    /// The frames go, and one step of zeros stays for the next commit.
+    /// The frames go, and some zeros stay for the next commits.
     Clear,
     Remove,
 }
@@ -62,11 +68,13 @@ impl JournalFile {
                 file
             }
         };
-        let end = self.position + frame.len() as u64;
+        let bytes = frame.len() as u64;
+        let end = self.position + bytes;
         self.has_frames = true;
         file.write_at(frame, self.position)?;
         if end > self.length {
-            let length = end.next_multiple_of(GROWTH_BYTES).min(self.capacity);
+            let growth = if bytes < LARGE_FRAME_BYTES { GROWTH_FRAMES * bytes } else { 0 };
+            let length = (end + growth.min(MAX_GROWTH_BYTES)).min(self.capacity);
             file.write_at(zeros(length - end), end)?;
             self.length = length;
         }
@@ -87,7 +95,7 @@ impl JournalFile {
         }
         let Some(file) = self.file.as_ref().filter(|_| self.has_frames) else { return Ok(()) };
         // Otherwise records of an earlier round through the file could stay at its end for long.
-        let length = if then == Afterwards::Reuse { self.position } else { GROWTH_BYTES };
+        let length = if then == Afterwards::Reuse { self.position } else { MAX_GROWTH_BYTES };
         self.length = self.length.min(length);
         let mut freed = file.set_len(self.length);
         if then == Afterwards::Clear {

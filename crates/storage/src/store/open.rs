@@ -41,6 +41,9 @@ use crate::verdict::Verdict;
 
 use crate::writer::Writer;
 
+/// A journal takes at most one part in so many of its file system, so that a small disk has room for one.
+const DISK_PARTS_FOR_JOURNAL: u64 = 16;
+
 /// A locked directory, before its logs are opened.
 pub(super) struct LockedDirectory {
     pub(super) directory: Arc<Directory>,
@@ -280,10 +283,9 @@ fn lock_directory(
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays)?;
     let losses = Losses::read(context.folder(path))?;
-    // An encrypted segment takes no appends from a later process, so a replay could not write to it.
-    let can_journal = disk.keys_of(path).is_none();
+    let journal_bytes = journal_bytes(&context, path)?;
     let directory = Directory {
-        journal: Journal::new(folder, if can_journal { context.options.journal_bytes } else { 0 }),
+        journal: Journal::new(folder, journal_bytes),
         allows_direct_writes: root.suits_direct_writes() && !context.options.followers_serve_reads,
         context,
         path: path.to_owned(),
@@ -319,6 +321,17 @@ fn lock_directory(
         losses,
     };
     Ok(LockedDirectory { directory: Arc::new(directory), stop, listing })
+}
+
+/// The size of the journal in the directory at `path`.
+fn journal_bytes(context: &StoreContext, path: &Path) -> Result<u64, StorageError> {
+    let disk = &context.host.disk;
+    if disk.keys_of(path).is_some() {
+        // An encrypted segment takes no appends from a later process, so a replay could not write to it.
+        return Ok(0);
+    }
+    let total_bytes = disk.space(path).doing("measuring", path)?.total_bytes;
+    Ok(context.options.journal_bytes.min(total_bytes / DISK_PARTS_FOR_JOURNAL))
 }
 
 /// Replays the journals that a crash has left. A directory that cannot do so goes offline, and keeps its journal.

@@ -19,7 +19,7 @@ const LEAST_JOURNALED_BESIDE_FILES: usize = 8;
 
 /// From this size on, a follower's write passes by the page cache, which saves CPU. The writer waits for the disk in
 /// each direct write, so for a smaller one the wait would take longer than the transfer.
-const LEAST_DIRECT_BYTES: usize = 1 << 20;
+const LEAST_DIRECT_BYTES: usize = 256 << 10;
 
 /// What a log directory offers at the beginning of a round.
 #[derive(Clone, Copy, Debug)]
