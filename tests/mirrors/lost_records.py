@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from confluent_kafka import Consumer, TopicPartition  # type: ignore[import-not-found]
+from confluent_kafka import Consumer, KafkaException, TopicPartition  # type: ignore[import-not-found]
 
 from mirror_sites import Site, copied, run_cases, send
 from mirrors import millrace
@@ -147,7 +147,11 @@ def an_older_copy_leaves_later_segments_readable(site: Site, _: Site) -> None:
         shutil.copytree(site.data, copy)
     fill(site, "laid", "b c d")
     with site.stopped():
+        # The copy of a running broker may end within a batch.
+        first = segments(site, "laid")[0]
+        beginning = first.read_bytes()[:(copy / first.relative_to(site.data)).stat().st_size + 1000]
         shutil.copytree(copy, site.data, dirs_exist_ok=True)
+        first.write_bytes(beginning)
     site.write("laid", "e")
     assert words(site, "laid") == {0: "a", 2: "c", 3: "d", 5: "e"}
     acknowledge(site, "offsets 1 to 1 of laid-0")
@@ -166,10 +170,20 @@ def a_transaction_without_its_marker_is_aborted(site: Site, _: Site) -> None:
     until("the marker is written", lambda: len(words(site, "txn")) == 3)
     with site.stopped():
         segments(site, "txn")[-1].unlink()
+    # The producer cannot know whether its records are whole, so its next transaction fails once.
+    producer.begin_transaction()
+    producer.produce("txn", b"refused")
+    try:
+        producer.commit_transaction(left())
+        raise AssertionError("a producer has continued after its records were lost")
+    except KafkaException as error:
+        assert error.args[0].txn_requires_abort(), error
+    producer.abort_transaction(left())
     producer.begin_transaction()
     send(producer, "txn", "d")
     producer.commit_transaction(left())
     until("only committed records are read", lambda: list(words(site, "txn").values()) == ["a", "d"])
+    assert "offsets 1 to 1 of txn-0: a transaction" in str(losses(site))
     acknowledge(site, "offsets 2 to 3 of txn-0")
 
 

@@ -54,6 +54,8 @@ pub struct DirectoryEntry {
     pub name: String,
     /// Whether the entry is a directory, or a symbolic link to one.
     pub is_directory: bool,
+    /// Whether the entry is a symbolic link.
+    pub is_link: bool,
 }
 
 /// The files of one machine.
@@ -89,6 +91,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Gives a file a second name, which must not exist. Not every file system can.
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// The absolute path without symbolic links.
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
     }
     /// The most threads that [`side_by_side`] uses for this disk. A simulation has only one.
     fn sync_threads(&self) -> usize {
@@ -155,7 +161,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// from its cache by then.
     fn sync_data(&self) -> io::Result<()>;
     /// Drops the clean pages of the file from the cache, so that the next read comes from the disk.
-    /// After a failed sync the cache may hold bytes that never reached the disk. Only Linux drops them.
+    /// After a failed sync the cache may hold bytes that never reached the disk. Only Linux drops them. If the file
+    /// system has no blocks for such bytes and refuses to read them, the file then ends before them, as after a
+    /// power cut. Call this only after a sync.
     fn drop_cache(&self) -> io::Result<()> {
         Ok(())
     }
@@ -179,7 +187,7 @@ pub trait DiskFile: Send + Sync + 'static {
     fn reserve(&self, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// The file's length in bytes.
+    /// The file's length in bytes. The system has that in memory, so this may be called from any task.
     fn len(&self) -> io::Result<u64>;
     /// When the content last changed at the latest, where the file system tells. Retention deletes by this
     /// time, so it is never before the file came to this disk, whatever time a copy or a restore has set.
@@ -310,9 +318,9 @@ impl Disk for RealDisk {
             let Ok(name) = entry.file_name().into_string() else { continue };
             match entry.file_type() {
                 Ok(kind) => {
-                    let is_linked_directory = kind.is_symlink() && entry.path().is_dir();
-                    let is_directory = kind.is_dir() || is_linked_directory;
-                    entries.push(DirectoryEntry { name, is_directory });
+                    let is_link = kind.is_symlink();
+                    let is_directory = kind.is_dir() || (is_link && entry.path().is_dir());
+                    entries.push(DirectoryEntry { name, is_directory, is_link });
                 }
                 // Where a listing has no types, this is a further call, and the name may be gone by then.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -344,6 +352,10 @@ impl Disk for RealDisk {
             self.empty_link_target(path)?;
         }
         outlasting_shortage(|| fs::remove_dir_all(path))
+    }
+
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        fs::canonicalize(path)
     }
 
     fn sync_threads(&self) -> usize {
@@ -477,7 +489,8 @@ impl<S: SystemCalls> DiskFile for RealFile<S> {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        S::drop_cache_range(&self.0, 0, 0)
+        S::drop_cache_range(&self.0, 0, 0)?;
+        S::cut_lost_blocks(&self.0)
     }
 
     fn drop_cache_range(&self, offset: u64, len: u64) -> io::Result<()> {

@@ -167,7 +167,7 @@ reports! {
         from: i64,
         /// The offset after the last record that is known to be lost.
         to: i64,
-        /// `missing`, `missing-after-crash` or `dropped`.
+        /// `missing`, `missing-after-crash`, `dropped` or `aborted`.
         cause: String,
         /// The number of earlier losses that the broker has only counted.
         unlisted: u32,

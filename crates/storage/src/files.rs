@@ -159,12 +159,16 @@ impl Folder {
     /// Durably replaces a file, so that a power cut leaves the old or the new one.
     pub(crate) fn replace(&self, name: &str, content: Bytes) -> Result<(), StorageError> {
         let unfinished = format!("{name}{UNFINISHED_SUFFIX}");
-        let written = self.write(&unfinished, content).and_then(|file| file.sync());
-        written.and_then(|()| self.rename(&unfinished, name)).inspect_err(|_| {
+        let mut renamed = self.write(&unfinished, content).and_then(|file| file.sync());
+        // In the turn of the manifest: a sync of the new file must not succeed before the file's name is durable.
+        let synced = self.manifest_syncs.run_steps(|| {
+            renamed = renamed.clone().and_then(|()| self.rename(&unfinished, name));
+            if renamed.is_ok() { self.sync() } else { Ok(()) }
+        });
+        renamed.and(synced).inspect_err(|_| {
             // The disk may be short of space. If this fails too, the next start removes the file.
             let _ = self.remove(&unfinished);
-        })?;
-        self.sync()
+        })
     }
 
     /// An operator may have made the folder as another user. That fails this log, and not the whole disk.

@@ -241,8 +241,7 @@ impl LogLoader<'_> {
         state.missing_records_end = lacks_records.then_some(former_end);
         state.is_loss_accepted = lacks_records && self.names.contains(ACCEPT_LOSS);
         let ends_with_gap = matches!(&state.segments[..], [.., before, last] if before.entry.ends_early && last.size == 0);
-        state.lacks_loss_marker = ends_with_gap
-            && self.params.directory.losses.list().iter().any(|loss| loss.id == self.id);
+        state.lacks_loss_marker = ends_with_gap && self.params.directory.losses.has(self.id);
         suspects.extend(self.read_producers(&mut state, &scanned, &transactional)?);
         suspects.sort_unstable();
         suspects.dedup();

@@ -30,6 +30,8 @@ pub enum LossCause {
     MissingAfterCrash,
     /// This replica dropped records, because the leader did not have them.
     Dropped,
+    /// They may belong to a transaction that was aborted, because its marker may have been among the missing records.
+    Aborted,
 }
 
 /// Committed records that a partition has lost.
@@ -72,6 +74,7 @@ impl LossCause {
             LossCause::Missing => "missing",
             LossCause::MissingAfterCrash => "missing-after-crash",
             LossCause::Dropped => "dropped",
+            LossCause::Aborted => "aborted",
         }
     }
 }
@@ -91,7 +94,12 @@ impl Loss {
     fn decode(line: &str) -> Option<Loss> {
         let words = Vec::from_iter(line.split_whitespace());
         let [found, topic, id, index, from, to, cause, unlisted] = words[..] else { return None };
-        let causes = [LossCause::Missing, LossCause::MissingAfterCrash, LossCause::Dropped];
+        let causes = [
+            LossCause::Missing,
+            LossCause::MissingAfterCrash,
+            LossCause::Dropped,
+            LossCause::Aborted,
+        ];
         Some(Loss {
             found: Timestamp(found.parse().ok()?),
             id: PartitionId { topic: id.parse().ok()?, index: index.parse().ok()? },
@@ -156,6 +164,11 @@ impl Losses {
     /// The losses, oldest first.
     pub(crate) fn list(&self) -> Vec<Loss> {
         self.current.lock().losses.clone()
+    }
+
+    /// Whether a loss of this partition is listed.
+    pub(crate) fn has(&self, id: PartitionId) -> bool {
+        self.current.lock().losses.iter().any(|loss| loss.id == id)
     }
 
     /// Whether the rows of logs that lack records may be from before a crash.

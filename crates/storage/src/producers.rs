@@ -123,9 +123,14 @@ impl ProducerState {
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.batches = Vec::new();
-            self.older = OlderBatches::default();
+            self.forget_batches();
         }
+    }
+
+    /// The next batch must have the sequence 0.
+    fn forget_batches(&mut self) {
+        self.batches = Vec::new();
+        self.older = OlderBatches::default();
     }
 
     /// The newest sequence; `NONE` if this producer epoch has written nothing.
@@ -337,15 +342,28 @@ impl ProducerStates {
             return None;
         }
         let aborted = self.note_producer(header, marker, appended_at);
-        // The producers' last batches may be lost, so their next sequences are not known.
-        if restored::lost_part(header) == Some(restored::LostPart::End) {
-            self.retain(|producer| producer.transaction_start.is_some());
+        if let Some(part) = restored::lost_part(header) {
+            self.note_loss(part);
         }
         // A mirror or a restore has copied this transaction, so its producer never writes here.
         if header.is_control() && header.producer_id.get() >= restored::FIRST_PRODUCER_ID {
             self.bytes -= self.by_id.remove(&header.producer_id).map_or(0, |ended| ended.bytes());
         }
         aborted
+    }
+
+    /// Applies a loss marker. A producer whose transaction is open may have lost a part of it, so its next batch must
+    /// fail, and the producer aborts. Other transactional producers fail if their last batches are lost, as in Kafka.
+    /// An idempotent producer could not repair such a failure, so it is forgotten and continues.
+    fn note_loss(&mut self, part: restored::LostPart) {
+        for producer in self.by_id.values_mut().filter(|one| one.transaction_start.is_some()) {
+            producer.forget_batches();
+        }
+        self.retain(|producer| {
+            let is_transactional =
+                producer.transaction_start.is_some() || producer.coordinator_epoch >= 0;
+            is_transactional || part == restored::LostPart::Middle
+        });
     }
 
     fn note_producer(

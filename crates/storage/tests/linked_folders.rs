@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, Offset};
-use millrace_storage::{LogSettings, StorageError, Store, StoreOptions};
+use millrace_model::{BrokerEpoch, DirectoryId, Offset, Uuid};
+use millrace_storage::{LogDirectory, LogSettings, StorageError, Store, StoreOptions};
 
 use crate::support::*;
 
@@ -51,4 +51,30 @@ async fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_until_it_is_back()
     fs::rename(&unmounted, &target).unwrap();
     let (store, _) = reopen(&options).await;
     assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_end, Offset(3));
+}
+
+#[tokio::test]
+async fn a_folder_that_the_store_finds_under_two_paths_is_one_log_and_is_not_set_aside() {
+    for is_second_link in [false, true] {
+        let home = tempfile::tempdir().unwrap();
+        let (mut options, target) = with_linked_log(&home).await;
+        let more = home.path().join("more");
+        let link = home.path().join("data/t-0");
+        fs::create_dir(&more).unwrap();
+        if is_second_link {
+            std::os::unix::fs::symlink(&target, more.join("t-0")).unwrap();
+        } else {
+            fs::rename(&target, more.join("t-0")).unwrap();
+            fs::remove_file(&link).unwrap();
+            std::os::unix::fs::symlink(more.join("t-0"), &link).unwrap();
+        }
+        options
+            .directories
+            .push(LogDirectory { path: more.clone(), id: DirectoryId(Uuid([8; 16])) });
+        let (store, report) = reopen(&options).await;
+        assert!(report.failed.is_empty() && report.offline.is_empty(), "{report:?}");
+        assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_end, Offset(3));
+        assert_eq!(store.strays(1).0, 0);
+        assert_eq!([link.exists(), more.join("t-0").exists()], [is_second_link, !is_second_link]);
+    }
 }

@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_host::disk::sim::SimDisk;
 use millrace_host::disk::{OpenMode, replace_file};
-use millrace_model::{LeaderEpoch, Offset, Timestamp};
-use millrace_storage::OpenFailure;
+use millrace_model::{DirectoryId, LeaderEpoch, Offset, Timestamp, Uuid};
+use millrace_storage::{LogSettings, OpenFailure, Store};
 
 use crate::dormant::{A_WHILE, Machine, for_all, id};
 use crate::support::*;
@@ -246,4 +248,20 @@ fn a_log_is_made_anew_right_behind_the_job_that_gives_it_up() {
         assert_eq!(log.unwrap().bounds().log_end, Offset(0));
         assert!(machine.names("/data").contains(&"t-0".to_owned()));
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_replica_of_a_replaced_disk_is_listed_as_lost_and_no_other() {
+    let sim = SimDisk::new(1);
+    let options = options(Path::new("/data"), sim_host(&sim, 1), Arc::default());
+    let own = options.directories[0].id;
+    let replaced = DirectoryId(Uuid([3; 16]));
+    let (store, _) = Store::open(options).await.unwrap();
+    let cases =
+        [(Some(replaced), false), (Some(replaced), true), (Some(own), false), (None, false)];
+    for (index, (place, is_replicated)) in (0..).zip(cases) {
+        let settings = LogSettings { is_replicated, ..LogSettings::default() };
+        store.create_in(partition(1, index), &topic("t"), settings, place).await.unwrap();
+    }
+    assert_eq!(Vec::from_iter(store.losses(None).iter().map(|loss| loss.id)), [partition(1, 0)]);
 }

@@ -23,7 +23,7 @@ struct Round {
 
 const LARGE: Round = Round {
     logs: 2,
-    value_bytes: 1 << 20,
+    value_bytes: 256 << 10,
     is_followed: true,
     durability: Durability::Fsync,
     followers_serve_reads: false,
@@ -67,7 +67,7 @@ fn check(round: Round, uncached_writes: u64) {
 #[test]
 fn large_writes_of_followers_pass_by_the_page_cache_and_no_others() {
     check(LARGE, 2);
-    check(Round { value_bytes: 1_000_000, ..LARGE }, 0);
+    check(Round { value_bytes: 250_000, ..LARGE }, 0);
     check(Round { is_followed: false, ..LARGE }, 0);
     check(Round { durability: Durability::PageCache, ..LARGE }, 0);
     check(Round { followers_serve_reads: true, ..LARGE }, 0);

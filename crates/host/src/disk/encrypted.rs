@@ -16,7 +16,7 @@ mod header;
 mod tests;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -146,6 +146,10 @@ impl Disk for EncryptedDisk {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.inner.space(path)
+    }
+
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        self.inner.real_path(path)
     }
 
     fn sync_threads(&self) -> usize {

@@ -5,7 +5,7 @@
 //! job for a pause; a real process lets the thread sleep.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ pub enum DiskCall {
     Rename,
     /// Removes.
     Remove,
-    /// Asks for names, lengths, times or free space.
+    /// Asks for names, times or free space.
     Look,
-    /// Reads from the page cache. Tasks that serve sockets may do that.
+    /// Reads from the page cache, or asks for the length of an open file. Tasks that serve sockets may do that.
     ReadCached,
 }
 
@@ -109,6 +109,10 @@ impl Disk for PacedDisk {
         self.call(DiskCall::Remove, |disk| disk.remove_directory(path))
     }
 
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        self.call(DiskCall::Look, |disk| disk.real_path(path))
+    }
+
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.call(DiskCall::Look, |disk| disk.space(path))
     }
@@ -152,7 +156,7 @@ impl DiskFile for Paced<dyn DiskFile> {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.call(DiskCall::Look, DiskFile::len)
+        self.call(DiskCall::ReadCached, DiskFile::len)
     }
 
     fn modified(&self) -> io::Result<Timestamp> {

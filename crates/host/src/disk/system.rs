@@ -32,6 +32,8 @@ pub(super) trait SystemCalls: Send + Sync + 'static {
     fn read_cached(file: &File, len: usize, offset: u64) -> io::Result<Vec<u8>>;
     /// A `len` of 0 means up to the end of the file.
     fn drop_cache_range(file: &File, offset: u64, len: u64) -> io::Result<()>;
+    /// Ends a synced file before the first bytes that have no block on the disk and cannot be read.
+    fn cut_lost_blocks(file: &File) -> io::Result<()>;
     /// A second descriptor of the file, whose writes pass by the page cache. `None` if that is refused.
     fn reopen_direct(file: &File) -> Option<File>;
     fn begin_writeback(file: &File, offset: u64, len: u64);

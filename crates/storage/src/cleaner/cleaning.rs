@@ -368,7 +368,8 @@ impl Cleaning {
             folder.remove(name)?;
         }
         let settings = self.log.settings();
-        let groups = group(sources(&self.log, Offset::ZERO, end), &settings)?;
+        let keeps_gaps = self.log.directory().losses.has(self.log.id());
+        let groups = group(sources(&self.log, Offset::ZERO, end), &settings, keeps_gaps)?;
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
         // The trusted time may lag, and a horizon that counted from it would come too early.
@@ -493,10 +494,12 @@ fn sources(log: &Log, from: Offset, to: Offset) -> Vec<CompleteSegment> {
 }
 
 /// Groups segments so that each group fits in one by size, indexes and offsets (Kafka method
-/// `Cleaner.groupSegmentsBySize`).
+/// `Cleaner.groupSegmentsBySize`). With `keeps_gaps`, a gap ends its group, so that an operator can still put the
+/// missing segment back.
 fn group(
     sources: Vec<CompleteSegment>,
     settings: &LogSettings,
+    keeps_gaps: bool,
 ) -> Result<VecDeque<Vec<CompleteSegment>>, StorageError> {
     let mut groups: VecDeque<Vec<CompleteSegment>> = VecDeque::new();
     // Bytes of the last group's batches, offset indexes and time indexes.
@@ -506,6 +509,7 @@ fn group(
         let times = index_bytes(&source, FileKind::TimeIndex)?;
         sums = [sums[0] + source.size, sums[1] + offsets, sums[2] + times];
         if let Some(last) = groups.back_mut()
+            && (!keeps_gaps || last.iter().all(|earlier| earlier.must_reach_end))
             && last.len() < MAX_SEGMENTS_IN_A_JOB
             && sums[0] <= settings.segment_bytes.min(i32::MAX as u64 / 2)
             && sums[1].max(sums[2]) <= settings.segment_index_bytes

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_host::disk::OpenMode;
 
 use super::{JournalOwner, JournaledLog};
-use crate::error::StorageError;
+use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
 
 /// A file grows by zeros for so many frames of the present size. One commit waits until they are written.
@@ -18,7 +18,8 @@ const GROWTH_FRAMES: u64 = 32;
 /// The most zeros that a file grows by at a time, and that a cleared file keeps.
 const MAX_GROWTH_BYTES: u64 = 1 << 20;
 
-/// A file grows by no zeros for a frame of this size. Such frames soon fill the file, which is overwritten from then on.
+/// A frame of this size passes by the page cache, which saves CPU and memory. It gets no zeros: such frames soon fill
+/// the file, which is overwritten from then on.
 const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 pub(super) struct JournalFile {
@@ -71,12 +72,16 @@ impl JournalFile {
         let bytes = frame.len() as u64;
         let end = self.position + bytes;
         self.has_frames = true;
-        file.write_at(frame, self.position)?;
-        if end > self.length {
-            let growth = if bytes < LARGE_FRAME_BYTES { GROWTH_FRAMES * bytes } else { 0 };
-            let length = (end + growth.min(MAX_GROWTH_BYTES)).min(self.capacity);
-            file.write_at(zeros(length - end), end)?;
+        if bytes >= LARGE_FRAME_BYTES {
+            file.handle.write_uncached(&[frame], self.position).doing("writing", &file.path)?;
+            self.length = self.length.max(end);
+        } else if end > self.length {
+            let length = (end + MAX_GROWTH_BYTES.min(GROWTH_FRAMES * bytes)).min(self.capacity);
+            let written = file.handle.write_at(&[frame, zeros(length - end)], self.position);
+            written.doing("writing", &file.path)?;
             self.length = length;
+        } else {
+            file.write_at(frame, self.position)?;
         }
         // The frame may be lost even if the error says only that the disk is full.
         file.sync().inspect_err(|error| directory.fail(error))?;

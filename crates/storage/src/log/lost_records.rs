@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::BytesMut;
 use millrace_host::log_grouped;
 use millrace_model::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use millrace_protocol::batch::restored::{self, LostPart};
@@ -87,6 +86,7 @@ impl Log {
     /// After [`StorageError::NoSpace`] and [`StorageError::Busy`], the caller may try again.
     pub async fn skip_lost_records(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
         let lost = self.state().lost_offsets();
+        let first_lost = lost.iter().map(|(offsets, _)| offsets.start).min();
         for (offsets, cause) in lost {
             log_grouped!(
                 error,
@@ -100,6 +100,12 @@ impl Log {
         }
         let log = self.arc();
         let aborted = self.context.host.tasks.blocking(move || log.transactions_to_abort()).await?;
+        // Their records are intact, but consumers of committed records will not get them.
+        let starts = aborted.iter().filter_map(|producer| producer.transaction_start);
+        let first = starts.min().filter(|first| Some(*first) < first_lost);
+        if let Some((first, end)) = first.zip(first_lost) {
+            self.note_loss(first..end, LossCause::Aborted).await?;
+        }
         self.append_loss_markers(epoch, &aborted)?;
         self.make_durable().await?;
         self.accept_holes().await?;
@@ -176,7 +182,7 @@ impl Log {
         Ok(aborted.into_values().collect())
     }
 
-    /// Leaves the gap at the end, and appends the abort markers and the loss marker in one piece.
+    /// Leaves the gap at the end, and appends the loss marker and the abort markers in one piece.
     fn append_loss_markers(
         &self,
         epoch: LeaderEpoch,
@@ -196,7 +202,9 @@ impl Log {
             None => LostPart::Middle,
         };
         let mut next = self.leave_gap(state, epoch, now);
-        let mut batches = BytesMut::new();
+        // The loss marker comes first, since it concerns the transactions that are open before it.
+        let mut batches = restored::loss_marker(next, part, now);
+        stamp(&mut batches, next, epoch);
         for producer in aborted {
             let marker = Marker {
                 producer: producer.id,
@@ -205,12 +213,9 @@ impl Log {
                 commit: false,
                 source: MarkerSource::Tool,
             };
-            batches.extend_from_slice(&marker_batch(&state.settings, marker, next, epoch, now));
             next = next.next();
+            batches.extend_from_slice(&marker_batch(&state.settings, marker, next, epoch, now));
         }
-        let mut marker = restored::loss_marker(next, part, now);
-        stamp(&mut marker, next, epoch);
-        batches.extend_from_slice(&marker);
         self.append_batches(state, batches.freeze(), now, false);
         state.lacks_loss_marker = false;
         Ok(())

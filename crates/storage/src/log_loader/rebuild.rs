@@ -105,6 +105,7 @@ impl LogLoader<'_> {
         let files = self.files(base);
         let listed = known.manifest.segment(base);
         listed.map(|entry| self.prefer_cleaned(&files, entry)).transpose()?;
+        let listed_size = listed.map(|entry| entry.newest().size);
         let size = self.size(&files)?;
         let mut prefix = Prefix::empty(base);
         if let Some(entry) = listed
@@ -125,6 +126,10 @@ impl LogLoader<'_> {
             return Ok(SegmentEntry::synced(prefix, Growth::Open));
         };
         let is_torn = prefix.size < size && end < next.min(known.durable_end);
+        // A copy of a segment that was being written may end within a batch. That leaves a gap, and no damage.
+        let has_other_size = listed_size != Some(size);
+        let is_cut = |file: &dyn DiskFile| survey::ends_within_batch(file, prefix, size);
+        let is_torn = is_torn && !(has_other_size && files.read_uncached(FileKind::Log, is_cut)?);
         let overlaps = end > next && !later.contains(&end);
         if !is_torn && !overlaps {
             return Ok(SegmentEntry::synced(prefix, Growth::Open));

@@ -189,7 +189,7 @@ impl LogLoader<'_> {
         let is_settled = entry.growth == Growth::Closed || (clean && size == newest.size);
         let is_trusted = is_settled && begins_with(&segment.files, size, newest)?;
         let is_matching = is_trusted || begins_with(&segment.files, size, entry.synced)?;
-        if !is_matching || (has_hole && self.fills_hole(size, newest, next)) {
+        if !is_matching || (has_hole && self.fills_hole(&segment.files, size, newest, next)?) {
             survey.mismatch = Some(base);
             return Ok(false);
         }
@@ -246,11 +246,19 @@ impl LogLoader<'_> {
     }
 
     /// Whether an operator has put back batches between a segment with a file of `size` bytes and the `next` one.
-    fn fills_hole(&self, size: u64, listed: Prefix, next: Option<Offset>) -> bool {
+    fn fills_hole(
+        &self,
+        files: &SegmentFiles,
+        size: u64,
+        listed: Prefix,
+        next: Option<Offset>,
+    ) -> Result<bool, StorageError> {
         // An empty segment ends at its own base.
         let first = listed.batches.end.plus(i64::from(listed.size == 0));
         let is_within = |base: &Offset| first <= *base && Some(*base) < next;
-        size > listed.size || self.bases().iter().any(is_within)
+        let is_cut = |file: &dyn DiskFile| ends_within_batch(file, listed, size);
+        let has_grown = size > listed.size && !files.read_uncached(FileKind::Log, is_cut)?;
+        Ok(has_grown || self.bases().iter().any(is_within))
     }
 
     fn has_indexes(&self, base: Offset, listed: Prefix) -> bool {
@@ -368,6 +376,20 @@ fn later_batches(
         }
     }
     Ok(all_intact)
+}
+
+/// Whether a file of `size` bytes has only the beginning of the batch that follows `prefix`.
+pub(super) fn ends_within_batch(
+    file: &dyn DiskFile,
+    prefix: Prefix,
+    size: u64,
+) -> io::Result<bool> {
+    let rest = size - prefix.size;
+    let is_next_and_longer = |header: batch::Header| {
+        header.base_offset == prefix.batches.end && header.size as u64 > rest
+    };
+    let header = file.read_new(batch::HEADER_BYTES, prefix.size)?;
+    Ok(header.len() < batch::HEADER_BYTES || batch::parse(&header).is_ok_and(is_next_and_longer))
 }
 
 /// Whether a segment's file of `size` bytes has the first and the last batch of `prefix` in their places.

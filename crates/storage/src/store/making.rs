@@ -17,6 +17,7 @@ use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
+use crate::losses::{Loss, LossCause};
 use crate::manifest::Manifest;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, ACCEPT_LOSS, FileKind, LogName};
@@ -202,6 +203,7 @@ impl StoreInner {
         let open =
             self.reserved_directory(job).map_or_else(|| self.directory_for(job.place), Ok)?;
         open.directory.flush_removals()?;
+        self.note_replaced_disk(open, job)?;
         let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
         let (state, manifest) = self.make(&folder, job).inspect_err(|error| {
             let _ = disk.remove_directory(&folder.path);
@@ -220,6 +222,28 @@ impl StoreInner {
         drop(logs);
         log.note_change();
         Ok(log)
+    }
+
+    /// Lists a loss if the only replica of a partition was in a directory that the node no longer has. Nothing tells
+    /// how many records it had.
+    fn note_replaced_disk(
+        &self,
+        open: &OpenDirectory,
+        job: &CreateLog,
+    ) -> Result<(), StorageError> {
+        let is_gone = job.place.is_some_and(|place| place != open.directory.id);
+        if !is_gone || job.settings.is_replicated {
+            return Ok(());
+        }
+        let added = open.directory.losses.add(Loss {
+            found: self.context.host.clock.wall(),
+            id: job.id,
+            topic: job.topic.clone(),
+            offsets: Offset::ZERO..Offset::ZERO,
+            cause: LossCause::Missing,
+            unlisted: 0,
+        });
+        added.inspect_err(|error| open.directory.fail_if_broken(error))
     }
 
     /// The directory that was chosen for a log, if the choice still holds.

@@ -34,7 +34,7 @@ use crate::names::{
     self, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND, STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
-use crate::settings::StoreOptions;
+use crate::settings::{LogDirectory, StoreOptions};
 use crate::strays::Strays;
 use crate::table::file::{self, FoundTable};
 use crate::verdict::Verdict;
@@ -281,7 +281,7 @@ fn lock_directory(
     let table_cache = if has_failed { Cache::Doubtful } else { Cache::Trusted };
     let FoundTable { table, file: table_file, stop } = file::read(&folder, runs, table_cache)?;
     let strays = Strays::default();
-    let listing = list_folders(&folder, &strays)?;
+    let listing = list_folders(&folder, &strays, &context.options.directories)?;
     let losses = Losses::read(context.folder(path))?;
     let journal_bytes = journal_bytes(&context, path)?;
     let directory = Directory {
@@ -352,12 +352,15 @@ fn replay_journals(locked: &[LockedDirectory]) {
 }
 
 /// Lists the folders of a log directory, and removes those that are deleted or incomplete.
-fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError> {
+fn list_folders(
+    root: &Folder,
+    strays: &Strays,
+    directories: &[LogDirectory],
+) -> Result<Listing, StorageError> {
     let mut folders = Vec::new();
-    for entry in root.disk.list(&root.path).doing("listing", &root.path)? {
-        if !entry.is_directory && names::parse_partition(&entry.name).is_some() {
-            check_link(root, &entry.name)?;
-        }
+    let mut entries = root.disk.list(&root.path).doing("listing", &root.path)?;
+    super::links::check(root, &mut entries, directories)?;
+    for entry in entries {
         if !entry.is_directory || entry.name == CLUSTER_METADATA {
             continue;
         }
@@ -372,18 +375,4 @@ fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError>
         }
     }
     Ok(Listing::of(folders))
-}
-
-/// Fails if the entry `name` is a symbolic link without a target. The partition's disk is probably not mounted, and
-/// a start without that disk would drop the partition's entries in the journal.
-fn check_link(root: &Folder, name: &str) -> Result<(), StorageError> {
-    let path = root.path.join(name);
-    if root.disk.exists(&path) {
-        return Ok(());
-    }
-    Err(StorageError::Offline(format!(
-        "{} is a symbolic link whose target is missing. Mount the disk that has the partition's directory, and \
-         start the broker again. If that disk is lost, remove the link",
-        path.display()
-    )))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::DiskFile;
+use millrace_host::{DiskFile, log_limited};
 use millrace_model::{Durability, Offset, Planted};
 
 use super::Writer;
@@ -149,6 +149,8 @@ impl Writer {
         }
         let Err(error) = step(self, &one) else { return Some(one) };
         if matches!(error, StorageError::NoSpace) {
+            let folder = one.log.path();
+            log_limited!(warn, "", folder = %folder.display(), "the disk with this partition's directory has no space for a write");
             self.directory.note_full();
             self.stalled.insert(one.log.number, one.log.clone());
         } else {

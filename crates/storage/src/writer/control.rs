@@ -488,6 +488,7 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.written_end = end;
     state.durable_end = end;
     state.synced_end = end;
+    state.changed_from = Offset::ZERO;
     let base = state.active().base;
     state.facts.truncate(base, end);
     state.facts.journal_key = 0;

@@ -196,6 +196,7 @@ impl FileTree {
         let entry = |(name, inode): (&String, &InodeId)| DirectoryEntry {
             name: name.clone(),
             is_directory: matches!(self.inodes.get(inode), Some(Inode::Directory(_))),
+            is_link: false,
         };
         Ok(directory.current.iter().map(entry).collect())
     }

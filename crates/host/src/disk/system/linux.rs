@@ -1,8 +1,9 @@
 //! The disk calls that only Linux has: `preadv2`, `sendfile`, `sync_file_range`, `fadvise`, `fallocate`,
-//! and writes with `O_DIRECT`.
+//! the map of a file's blocks, and writes with `O_DIRECT`.
 
 mod cached_read;
 mod cached_send;
+mod lost_blocks;
 mod writeback;
 
 use std::fs::File;
@@ -31,6 +32,10 @@ impl SystemCalls for Linux {
 
     fn drop_cache_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
         Ok(rustix::fs::fadvise(file, offset, NonZero::new(len), Advice::DontNeed)?)
+    }
+
+    fn cut_lost_blocks(file: &File) -> io::Result<()> {
+        lost_blocks::cut(file)
     }
 
     /// Readers share the first descriptor, and could not use it with `O_DIRECT`. Keeping a second one for each

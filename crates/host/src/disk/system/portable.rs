@@ -29,6 +29,10 @@ impl SystemCalls for Portable {
         Ok(())
     }
 
+    fn cut_lost_blocks(_file: &File) -> io::Result<()> {
+        Ok(())
+    }
+
     fn reopen_direct(_file: &File) -> Option<File> {
         None
     }

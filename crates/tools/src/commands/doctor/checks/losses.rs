@@ -30,6 +30,7 @@ fn finding(
     for loss in losses {
         let cause = match loss.cause.as_str() {
             "dropped" => "the leader did not have them",
+            "aborted" => "a transaction among them was aborted, since its marker may be lost",
             _ => "their files were missing",
         };
         let found = moment(Timestamp(loss.found_ms), now);
