@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaException, TopicPartition  # type: ignore[import-not-found]
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition  # type: ignore[import-not-found]
 
 from mirror_sites import Site, copied, run_cases, send
 from mirrors import millrace
@@ -160,6 +160,32 @@ def an_older_copy_leaves_later_segments_readable(site: Site, _: Site) -> None:
     assert list(words(site, "laid")) == [0, 2, 3, 5] and not losses(site)[1] and "damaged-data" not in site.doctor()
 
 
+def continue_after_one_abort(producer: Producer, topic: str, word: str) -> None:
+    """Expects that the open transaction cannot write, aborts it, and commits the word in the next transaction."""
+    producer.produce(topic, b"refused")
+    try:
+        producer.commit_transaction(left())
+        raise AssertionError("a producer has continued after its records were lost")
+    except KafkaException as error:
+        assert error.args[0].txn_requires_abort(), error
+    producer.abort_transaction(left())
+    producer.begin_transaction()
+    send(producer, topic, word)
+    producer.commit_transaction(left())
+
+
+def a_transaction_that_has_lost_all_its_records_cannot_continue(site: Site, _: Site) -> None:
+    create(site, "half", "a b")
+    producer = site.producer("half", transactional_id="half")
+    producer.begin_transaction()
+    send(producer, "half", "c")
+    with site.stopped():
+        segments(site, "half")[-1].unlink()
+    continue_after_one_abort(producer, "half", "d")
+    until("only whole transactions are read", lambda: list(words(site, "half").values()) == ["a", "d"])
+    acknowledge(site, "offsets 1 to 2 of half-0")
+
+
 def a_transaction_without_its_marker_is_aborted(site: Site, _: Site) -> None:
     create(site, "txn", "a")
     producer = site.producer("txn", transactional_id="lost")
@@ -172,16 +198,7 @@ def a_transaction_without_its_marker_is_aborted(site: Site, _: Site) -> None:
         segments(site, "txn")[-1].unlink()
     # The producer cannot know whether its records are whole, so its next transaction fails once.
     producer.begin_transaction()
-    producer.produce("txn", b"refused")
-    try:
-        producer.commit_transaction(left())
-        raise AssertionError("a producer has continued after its records were lost")
-    except KafkaException as error:
-        assert error.args[0].txn_requires_abort(), error
-    producer.abort_transaction(left())
-    producer.begin_transaction()
-    send(producer, "txn", "d")
-    producer.commit_transaction(left())
+    continue_after_one_abort(producer, "txn", "d")
     until("only committed records are read", lambda: list(words(site, "txn").values()) == ["a", "d"])
     assert "offsets 1 to 1 of txn-0: a transaction" in str(losses(site))
     acknowledge(site, "offsets 2 to 3 of txn-0")
@@ -250,5 +267,5 @@ def backups_and_mirrors_report_a_loss(old: Site, new: Site) -> None:
 
 
 run_cases([clients_skip_a_lost_end, a_crash_adds_a_margin_only_to_a_loss, an_older_copy_leaves_later_segments_readable,
-           a_transaction_without_its_marker_is_aborted, coordinators_load_without_their_records, a_tier_keeps_its_records,
-           backups_and_mirrors_report_a_loss])
+           a_transaction_that_has_lost_all_its_records_cannot_continue, a_transaction_without_its_marker_is_aborted,
+           coordinators_load_without_their_records, a_tier_keeps_its_records, backups_and_mirrors_report_a_loss])

@@ -41,7 +41,7 @@ impl CountingDisk {
         self.read_bytes.load(Ordering::Relaxed)
     }
 
-    /// No segment and no table of replicas is synced until the guard is dropped.
+    /// No segment, journal or table of replicas is synced until the guard is dropped.
     pub async fn hold_syncs(&self) -> RwLockWriteGuard<'_, ()> {
         self.syncs.write().await
     }
@@ -60,8 +60,10 @@ impl Disk for CountingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = RealDisk.open(path, mode)?;
         let is_segment = path.extension().is_some_and(|extension| extension == "log");
-        let is_table = path.to_string_lossy().contains("millrace.replicas");
-        Ok(if is_segment || is_table { Arc::new(CountingFile(file, self.clone())) } else { file })
+        let name = path.to_string_lossy();
+        let is_watched =
+            is_segment || name.contains("millrace.replicas") || name.contains("millrace.journal");
+        Ok(if is_watched { Arc::new(CountingFile(file, self.clone())) } else { file })
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {

@@ -53,6 +53,9 @@ pub(crate) fn replay(
     }
     // A directory replays its journal before it gets keys, so a journal beside keys is an old copy.
     if root.disk.keys_of(&root.path).is_none() {
+        // After a failed write, the page cache can hold frames that the disk lacks.
+        let paths = Vec::from_iter(names.iter().map(|name| root.path.join(name)));
+        file_syncs::settle(&*root.disk, &paths, cache)?;
         let (own, moved): (Segments, Segments) = read(root, &names)?
             .into_iter()
             .partition(|(segment, _)| root.disk.exists(&root.path.join(&segment.folder)));

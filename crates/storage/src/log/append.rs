@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_host::Reservation;
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, ProducerId, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, ProducerId, Sequence, Timestamp};
 use millrace_protocol::batch::restored::RestoredBatches;
 use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
 
@@ -91,6 +91,9 @@ impl Log {
         if Planted::NoSequenceCheck.is_here() {
             has_sequence = false;
         }
+        if has_sequence && header.is_transactional() {
+            self.check_after_loss(&state, &header, previous)?;
+        }
         if has_sequence
             && let SequenceCheck::Duplicate { first, last, timestamp } =
                 state.producers.check(&header, self.id(), previous)?
@@ -113,6 +116,32 @@ impl Log {
             log_start: state.start_for_clients(),
             duplicate: false,
         })
+    }
+
+    /// Refuses a transactional batch whose predecessor may be among the records that this log has lost. Otherwise the
+    /// rest of the transaction would be committed without them. With this error, clients abort and continue.
+    fn check_after_loss(
+        &self,
+        state: &LogState,
+        header: &batch::Header,
+        previous: PreviousBatch,
+    ) -> Result<(), AppendError> {
+        if previous != PreviousBatch::Unknown || header.base_sequence == Sequence(0) {
+            return Ok(());
+        }
+        let lacks_predecessor = !state.producers.contains(header.producer_id)
+            || matches!(
+                state.producers.check(header, self.id(), previous),
+                Err(AppendError::OutOfOrderSequence(_))
+            );
+        if lacks_predecessor && self.directory().losses.has(self.id) {
+            let message = format!(
+                "{}-{} has lost records, perhaps of this producer; abort the transaction",
+                self.topic, self.id.index
+            );
+            return Err(Refusal::new(ErrorCode::UnknownProducerId, message).into());
+        }
+        Ok(())
     }
 
     /// The batch that [`Log::append_as_leader`] would now report as the duplicate of `header`.

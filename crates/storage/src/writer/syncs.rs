@@ -207,8 +207,11 @@ impl Unsynced {
         let writes =
             || self.logs.values().filter_map(|one| Some((&one.log, one.journal.as_ref()?)));
         let mut journaled = Journaled::No;
-        if writes().next().is_some() && !directory.is_offline() && !Planted::AckBeforeSync.is_here()
-        {
+        let mut has_frame = writes().next().is_some() && !directory.is_offline();
+        if Planted::AckBeforeSync.is_here() {
+            has_frame = false;
+        }
+        if has_frame {
             let entries = writes().flat_map(|(log, writes)| writes.entries(log)).collect();
             let logs = writes().map(|(log, writes)| writes.journaled(log)).collect();
             journaled = directory.journal.write(directory, entries, logs)?;
