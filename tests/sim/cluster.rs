@@ -14,7 +14,6 @@ use millrace_data_path::node::Node;
 use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Disk, Mutex};
 use millrace_metadata::Image;
-use millrace_storage::inspect;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
@@ -264,7 +263,7 @@ impl Cluster {
     fn after_replay(&mut self, id: i32) -> Arc<dyn Disk> {
         let disk = encryption::decrypted(&self.broker(id).machine.disk.synced_copy());
         for directory in self.directories() {
-            let replayed = inspect::replay_journal(disk.clone(), Path::new(directory));
+            let replayed = millrace_storage::replay_journal(&disk, Path::new(directory), &[]);
             replayed.expect("a copy of a disk has no fault");
         }
         disk

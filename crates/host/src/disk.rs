@@ -30,6 +30,7 @@ use millrace_model::limits::FILE_SHORTAGE_PAUSE;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
+use self::encrypted::{Ciphertext, StoredFile};
 pub use self::syncing::{Cache, settle, side_by_side};
 use self::system::{Native, SystemCalls};
 use crate::keys::DirectoryKeys;
@@ -148,6 +149,15 @@ pub trait DiskFile: Send + Sync + 'static {
     /// it, they pass by the page cache, and the call waits for the disk. They still need a sync.
     fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
         self.write_at(bufs, offset)
+    }
+    /// Like [`DiskFile::write_at`], for an [`encrypted`] file only. Returns the bytes as the disk got them.
+    fn write_keeping_ciphertext(&self, _bufs: &[Bytes], _offset: u64) -> io::Result<Ciphertext> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// The file below the encryption, into which a [`Ciphertext`] can be put back. `None` if there is no such layer,
+    /// or if the file has no content.
+    fn below_encryption(&self) -> io::Result<Option<StoredFile>> {
+        Ok(None)
     }
     /// Whether a write may continue the file. An [`encrypted`] one may refuse that.
     fn takes_appends(&self) -> io::Result<bool> {

@@ -18,7 +18,7 @@ use millrace_host::disk::encrypted::{EncryptedDisk, is_encrypted_name};
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Disk, Random};
 use millrace_quorum::METADATA_FOLDER;
-use millrace_storage::{MetaProperties, StorageError, encryption, inspect};
+use millrace_storage::{MetaProperties, StorageError, encryption, inspect, replay_journal};
 
 use crate::keys;
 
@@ -71,6 +71,10 @@ impl StoppedNode {
         let encrypted = EncryptedDisk::new(self.disk.clone(), all.clone(), self.random.clone());
         // An operator may have moved an encrypted folder into a directory that has no keys yet.
         let encrypted: Arc<dyn Disk> = Arc::new(encrypted.for_all_paths());
+        for path in &self.directories {
+            let replayed = replay_journal(&encrypted, path, &self.directories);
+            replayed.map_err(|error| failed(path, error))?;
+        }
         let mut rewriter = Rewriter { plain: disk, encrypted: &encrypted, form, count: 0, report };
         self.directories.iter().try_for_each(|path| rewriter.directory(path))?;
         if form == Form::Plain {

@@ -48,6 +48,8 @@ pub(crate) struct StoreContext {
     pub(crate) producer_expiration: Mutex<Duration>,
     /// See [`crate::Store::enable_snapshot_tags`].
     pub(crate) tags_snapshots: AtomicBool,
+    /// See [`crate::Store::enable_encrypted_journals`].
+    pub(crate) journals_ciphertext: AtomicBool,
     /// See [`crate::Store::keep_tiered_records`].
     pub(crate) keeps_tiered: AtomicBool,
     pub(crate) next_log: AtomicU64,
@@ -134,6 +136,7 @@ pub(crate) struct Directory {
     pub(crate) root: Arc<dyn DiskDirectory>,
     /// Followers may write large batches past the page cache.
     pub(crate) allows_direct_writes: bool,
+    pub(crate) is_encrypted: bool,
     pub(crate) journal: Journal,
     /// The syncs of the names in `root`.
     pub(crate) name_syncs: SyncTurns,
@@ -191,6 +194,12 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
+    /// Whether commits may use the journal. Once true, it stays true.
+    pub(crate) fn uses_journal(&self) -> bool {
+        self.journal.is_used()
+            && (!self.is_encrypted || self.context.journals_ciphertext.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn is_offline(&self) -> bool {
         self.offline.get().is_some()
     }

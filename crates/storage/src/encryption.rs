@@ -12,10 +12,7 @@ use millrace_host::Disk;
 use millrace_host::encryption::{DirectoryKeys, KEYS_FILES, KeysFileError, MasterKeys};
 
 use crate::error::{IoContext, StorageError};
-use crate::files::Folder;
-use millrace_host::disk::Cache;
-
-use crate::journal;
+use crate::journal::replay_journal;
 use crate::meta::MetaProperties;
 use crate::names::{LOCK, META_PROPERTIES};
 
@@ -84,8 +81,8 @@ pub fn switch_on(
     found: Option<DirectoryKeys>,
 ) -> Result<DirectoryKeys, StorageError> {
     if found.is_none() {
-        // The journal has plain records, and their segments take no write once the directory has keys.
-        journal::replay(&Folder::new(disk.clone(), directory.to_owned()), &[], Cache::Doubtful)?;
+        // The journal has plain records, which must be gone before the directory has keys.
+        replay_journal(disk, directory, &[])?;
     }
     let disk = &**disk;
     let identity = identity(disk, directory)?;

@@ -14,7 +14,6 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::IndexEntry;
 pub use crate::index::{OffsetEntry, TimeEntry};
-use crate::journal;
 pub use crate::journal::{JournalEntry, entries as journal_entries};
 use crate::manifest::file::{keys_for, read_bytes};
 use crate::manifest::{Growth, Prefix, SegmentEntry, codec};
@@ -196,16 +195,6 @@ pub fn reseal_manifest(
     let path = folder.path.join(MANIFEST);
     replace_file(&*folder.disk, &path, frame).doing("writing", &path)?;
     Ok(true)
-}
-
-/// Does with the journal of a stopped node's log directory what a start does: puts its batches into their segments,
-/// and removes it. For tests that look at the segments after a power cut.
-pub fn replay_journal(disk: Arc<dyn Disk>, directory: &Path) -> Result<(), StorageError> {
-    journal::replay(
-        &Folder::new(disk, directory.to_owned()),
-        &[],
-        millrace_host::disk::Cache::Trusted,
-    )
 }
 
 /// The replica table with these bytes.

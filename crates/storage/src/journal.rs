@@ -32,6 +32,7 @@ use file::{Afterwards, JournalFile};
 
 pub use codec::{JournalEntry, entries};
 pub(crate) use replay::replay;
+pub use replay::replay_journal;
 
 /// The largest size of one file, which bounds what a start reads.
 const MAX_FILE_BYTES: u64 = 512 << 20;

@@ -102,6 +102,7 @@ pub use directory::{DirectoryHealth, ScrubStats};
 pub use erasures::{ErasureNumbers, ErasureRule, ErasureStage};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use file_range::FileRange;
+pub use journal::replay_journal;
 pub use key_format::key_fingerprint;
 pub use keys::detached::{KeyIndexBuilder, batches_by_index};
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};

@@ -189,6 +189,12 @@ impl Store {
         self.0.context.tags_snapshots.store(true, Ordering::Relaxed);
     }
 
+    /// Lets encrypted directories use their journals in this run. Release 0.5.0 deletes such a journal unread, so
+    /// call this only when the node cannot go back to it. A journal that exists is replayed in any case.
+    pub fn enable_encrypted_journals(&self) {
+        self.0.context.journals_ciphertext.store(true, Ordering::Relaxed);
+    }
+
     /// Stops or resumes the local retention of tiered logs. Their records may have no other copy while this broker
     /// cannot find the store that has them (TIER-6).
     pub fn keep_tiered_records(&self, keeps: bool) {

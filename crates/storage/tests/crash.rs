@@ -12,7 +12,6 @@ use millrace_host::{Host, Random};
 use millrace_model::{BrokerEpoch, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId};
 use millrace_storage::{
     AppendError, Log, LogSettings, OpenFailure, RecoveryReport, Store, StoreEvents, StoreOptions,
-    inspect,
 };
 
 use crate::support::*;
@@ -47,7 +46,7 @@ pub fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
     let disk = sim.mount();
     let path = format!("/data/t-{index}");
     disk.list(Path::new("/data")).ok()?;
-    inspect::replay_journal(disk.clone(), Path::new("/data")).unwrap();
+    millrace_storage::replay_journal(&disk, Path::new("/data"), &[]).unwrap();
     let mut end = None;
     for entry in disk.list(Path::new(&path)).ok()? {
         let Some(base) = entry.name.strip_suffix(".log") else {

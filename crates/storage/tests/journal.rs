@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
+use millrace_host::disk::{read_file, replace_file};
+use millrace_host::encryption::DirectoryKeys;
 use millrace_host::{Host, Random};
 use millrace_model::{BrokerEpoch, DirectoryId, Durability, LeaderEpoch, Offset, Planted, Uuid};
 use millrace_storage::{
     Log, LogDirectory, LogSettings, MetaProperties, OwnRuns, Store, StoreOptions, encryption,
+    replay_journal,
 };
 
 use crate::encrypted::{master, with_keys};
@@ -67,6 +70,18 @@ struct Machine {
     appends: u8,
 }
 
+/// A new disk whose directories have keys.
+fn encrypted_disk(seed: u64) -> SimDisk {
+    let sim = SimDisk::new(seed);
+    let master = master(Random::from_seed(7));
+    for path in ["/data", "/more"].map(Path::new) {
+        sim.mount().create_directories(path).unwrap();
+        DirectoryKeys::create(&*sim.mount(), path, &master).unwrap();
+    }
+    sim.sync_everything();
+    sim
+}
+
 fn is_journal(path: &str) -> bool {
     path.contains("millrace.journal")
 }
@@ -82,7 +97,11 @@ fn is_blank(sim: &SimDisk) -> bool {
 
 impl Machine {
     async fn after(seed: u64, steps: &[Step]) -> Machine {
-        let mut machine = Machine::start(SimDisk::new(seed), 1).await.unwrap();
+        Machine::on(SimDisk::new(seed), steps).await
+    }
+
+    async fn on(sim: SimDisk, steps: &[Step]) -> Machine {
+        let mut machine = Machine::start(sim, 1).await.unwrap();
         for step in steps {
             machine.take(*step).await.unwrap();
         }
@@ -91,6 +110,12 @@ impl Machine {
 
     /// `None` if the disk fails.
     async fn start(sim: SimDisk, run: u64) -> Option<Machine> {
+        let machine = Machine::start_unfinalized(sim, run).await?;
+        machine.store.enable_encrypted_journals();
+        Some(machine)
+    }
+
+    async fn start_unfinalized(sim: SimDisk, run: u64) -> Option<Machine> {
         let host = with_keys(sim_host(&sim, run), &sim);
         let directories = [("/data", 1), ("/more", 2)]
             .map(|(path, id)| LogDirectory { path: path.into(), id: DirectoryId(Uuid([id; 16])) });
@@ -215,10 +240,10 @@ impl Machine {
 }
 
 /// Cuts the power at each change of the disk in `steps`. Every third time, the next start loses its power too.
-fn survives_each_power_cut(steps: &[Step]) -> bool {
+fn survives_each_power_cut(new_disk: fn(u64) -> SimDisk, steps: &[Step]) -> bool {
     for changes in 0.. {
         let (is_whole, was_cut) = simulate(async {
-            let mut machine = Machine::after(changes, &[Small, Small, Small]).await;
+            let mut machine = Machine::on(new_disk(changes), &[Small, Small, Small]).await;
             let sim = machine.sim.clone();
             let limit = sim.changes() + changes;
             for step in steps {
@@ -247,18 +272,26 @@ fn survives_each_power_cut(steps: &[Step]) -> bool {
 #[test]
 fn a_power_cut_at_any_step_loses_no_durable_batch() {
     for step in STEPS {
-        assert!(survives_each_power_cut(&[step, Small, Small, Small]), "{step:?}");
+        assert!(survives_each_power_cut(SimDisk::new, &[step, Small, Small, Small]), "{step:?}");
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_step_loses_no_durable_batch_of_an_encrypted_directory() {
+    for step in STEPS {
+        assert!(survives_each_power_cut(encrypted_disk, &[step, Small, Small, Small]), "{step:?}");
     }
 }
 
 #[test]
 fn a_power_cut_after_a_random_history_loses_no_durable_batch() {
-    for seed in millrace_testkit::cases::seeds(40) {
+    for seed in millrace_testkit::cases::seeds(80) {
         let random = Random::from_seed(seed);
         let draw = |_| STEPS.get(random.range(0..20) as usize).copied().unwrap_or(Small);
         let steps = Vec::from_iter((0..25).map(draw));
         simulate(async {
-            let mut machine = Machine::after(seed, &[Small]).await;
+            let sim = if seed % 2 == 0 { SimDisk::new(seed) } else { encrypted_disk(seed) };
+            let mut machine = Machine::on(sim, &[Small]).await;
             for step in &steps {
                 machine.take(*step).await.unwrap();
                 assert!(machine.survives_power_cut().await, "seed {seed}: {step:?} of {steps:?}");
@@ -276,7 +309,8 @@ fn power_cuts_show_the_planted_bugs() {
         (Planted::ReplayNotSynced, &[]),
     ];
     for (bug, steps) in cases {
-        let holds = || survives_each_power_cut(steps) && simulate(survives_two_power_cuts());
+        let holds =
+            || survives_each_power_cut(SimDisk::new, steps) && simulate(survives_two_power_cuts());
         assert!(holds(), "{steps:?}");
         assert!(!Planted::during(Some(bug), holds), "{bug:?} was not found");
     }
@@ -286,7 +320,7 @@ fn power_cuts_show_the_planted_bugs() {
 async fn survives_two_power_cuts() -> bool {
     let machine = Machine::after(0, &[Small, Small, Small]).await;
     let sim = machine.sim.synced_copy();
-    millrace_storage::inspect::replay_journal(sim.mount(), Path::new("/data")).unwrap();
+    replay_journal(&sim.mount(), Path::new("/data"), &[]).unwrap();
     machine.start_on(sim.synced_copy()).await.unwrap().is_whole().await
 }
 
@@ -385,7 +419,7 @@ fn a_foreign_journal_changes_no_record_and_no_journal_changes_a_foreign_segment(
 
         let foreign = only(&files_of(&other.sim), |path| path == FIRST_SEGMENT);
         let sim = disk_with(&laid_over(&files_of(&own.sim), &foreign));
-        millrace_storage::inspect::replay_journal(sim.mount(), Path::new("/data")).unwrap();
+        replay_journal(&sim.mount(), Path::new("/data"), &[]).unwrap();
         assert_eq!(files_of(&sim)[FIRST_SEGMENT], foreign[FIRST_SEGMENT]);
     });
 }
@@ -503,8 +537,66 @@ fn an_erasure_removes_the_journal_durably() {
     assert!(!Planted::during(Some(Planted::ErasureKeepsJournal), is_removed));
 }
 
+/// Whether a file of the disk shows the checksum or the records of a batch.
+fn shows_a_batch(machine: &Machine) -> bool {
+    let batches = machine.expected.iter().flat_map(|expected| &expected.batches);
+    let parts = Vec::from_iter(batches.flat_map(|batch| [&batch[17..25], &batch[100..116]]));
+    let has = |file: &[u8], part: &[u8]| file.windows(part.len()).any(|found| found == part);
+    files_of(&machine.sim).values().any(|file| parts.iter().any(|part| has(file, part)))
+}
+
 #[test]
-fn a_directory_replays_its_journal_before_it_gets_keys_and_has_none_afterwards() {
+fn an_encrypted_directory_syncs_once_for_small_writes_and_shows_no_batch() {
+    simulate(async {
+        assert!(shows_a_batch(&Machine::after(0, &[Small]).await));
+        let mut machine = Machine::on(encrypted_disk(0), &[Small, Small]).await;
+        assert_eq!(machine.syncs_of(Small).await, 1);
+        assert!(!shows_a_batch(&machine));
+        let replayed = machine.start_on(machine.sim.synced_copy()).await.unwrap();
+        assert!(replayed.is_whole().await);
+        assert!(!shows_a_batch(&replayed));
+    });
+}
+
+#[test]
+fn an_encrypted_directory_has_no_journal_until_the_upgrade_is_finalized() {
+    simulate(async {
+        let mut machine = Machine::start_unfinalized(encrypted_disk(0), 1).await.unwrap();
+        for _ in 0..3 {
+            machine.take(Small).await.unwrap();
+        }
+        assert_eq!(journal_of(&machine.sim), Files::new());
+        machine.store.enable_encrypted_journals();
+        for _ in 0..3 {
+            machine.take(Small).await.unwrap();
+        }
+        assert!(!is_blank(&machine.sim));
+        assert!(machine.survives_power_cut().await);
+    });
+}
+
+/// The copy has the same batches, but another keystream.
+#[test]
+fn the_journal_changes_no_copy_of_an_encrypted_segment() {
+    simulate(async {
+        let machine = Machine::on(encrypted_disk(0), &[Small, Small, Small]).await;
+        let sim = disk_with(&files_of(&machine.sim));
+        // The next process draws other salts.
+        sim.kill();
+        let disk = with_keys(sim_host(&sim, 9), &sim).disk;
+        let copy = Path::new("/data/t-0/00000000000000000000.log.tmp");
+        let content = read_file(&*disk, Path::new(FIRST_SEGMENT), u64::MAX).unwrap();
+        replace_file(&*disk, copy, content.into()).unwrap();
+        disk.rename(copy, Path::new(FIRST_SEGMENT)).unwrap();
+        let before = files_of(&sim)[FIRST_SEGMENT].clone();
+        assert_ne!(before, files_of(&machine.sim)[FIRST_SEGMENT]);
+        replay_journal(&disk, Path::new("/data"), &[]).unwrap();
+        assert_eq!(files_of(&sim)[FIRST_SEGMENT], before);
+    });
+}
+
+#[test]
+fn a_directory_replays_its_journal_before_it_gets_keys() {
     simulate(async {
         let machine = Machine::after(0, &[Small, Small, Small]).await;
         let sim = machine.sim.synced_copy();
@@ -512,11 +604,11 @@ fn a_directory_replays_its_journal_before_it_gets_keys_and_has_none_afterwards()
         let identity = "version=1\ncluster.id=AAAAAAAAAAAAAAAAAAAAAQ\nnode.id=1\n";
         MetaProperties::decode(identity).unwrap().write(&*sim.mount(), data).unwrap();
         encryption::switch_on(&sim.mount(), data, &master(Random::from_seed(7)), None).unwrap();
+        assert_eq!(journal_of(&sim.synced_copy()), Files::new());
         let mut encrypted = machine.start_on(sim).await.unwrap();
         for _ in 0..3 {
             encrypted.take(Small).await.unwrap();
         }
-        assert_eq!(journal_of(&encrypted.sim), Files::new());
         assert!(encrypted.survives_power_cut().await);
     });
 }

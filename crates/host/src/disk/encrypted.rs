@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
 use crate::Random;
 use crate::keys::{DirectoryKeys, Key};
@@ -31,6 +33,24 @@ const OFFSET_DIGITS: usize = 20;
 
 /// The files of a segment that show users' keys or values.
 const ENCRYPTED_SUFFIXES: [&str; 2] = [".log", ".keyindex"];
+
+/// Content of an encrypted file, as it is on the disk. A copy of it shows no more than the file does.
+pub struct Ciphertext {
+    /// See [`StoredFile::keystream`].
+    pub keystream: u64,
+    /// As many bytes as the plain content has.
+    pub bytes: Bytes,
+}
+
+/// A file as it is on the disk.
+pub struct StoredFile {
+    /// Reads and writes the bytes unchanged.
+    pub file: Arc<dyn DiskFile>,
+    /// Names the keystream, which changes whenever the file is begun again or copied. 0 for a plain file.
+    pub keystream: u64,
+    /// The position at which the content begins.
+    pub content_start: u64,
+}
 
 /// A disk whose directories have keys.
 pub struct EncryptedDisk {

@@ -174,6 +174,9 @@ impl Reconciler {
         if placement.image.has_snapshot_tags() {
             broker.store.enable_snapshot_tags();
         }
+        if placement.image.is_release_0_6_finalized() {
+            broker.store.enable_encrypted_journals();
+        }
         let allows_dormant = placement.image.allows_dormant_replicas();
         if allows_dormant {
             broker.store.enable_dormancy();

@@ -33,12 +33,15 @@ pub struct JournalEntry {
     /// The position of the batches in the segment.
     #[prost(uint64, tag = "5")]
     pub position: u64,
-    /// The batches.
+    /// The batches, as the segment's file stores them.
     #[prost(bytes = "bytes", tag = "6")]
     pub batches: Bytes,
     /// The entry counts only while the last edit of the manifest is of this run.
     #[prost(fixed64, tag = "7")]
     pub run: u64,
+    /// The entry counts only while the file has this keystream. 0 for a plain file.
+    #[prost(fixed64, tag = "8")]
+    pub keystream: u64,
 }
 
 /// The frame with these entries, filled with zeros up to a whole number of blocks.
@@ -71,7 +74,16 @@ mod tests {
 
     fn entry(position: u64, bytes: usize) -> JournalEntry {
         let batches = vec![7; bytes].into();
-        JournalEntry { topic: "t".into(), partition: 3, key: 9, base: 5, position, batches, run: 8 }
+        JournalEntry {
+            topic: "t".into(),
+            partition: 3,
+            key: 9,
+            base: 5,
+            position,
+            batches,
+            run: 8,
+            keystream: 0,
+        }
     }
 
     fn frame_of(entry: JournalEntry) -> Vec<u8> {

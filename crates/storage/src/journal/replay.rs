@@ -3,11 +3,17 @@
 //! The segments then are as if each commit had synced them, and a start judges them as always. An entry is written
 //! only into the segment that it came from: the manifest must have the entry's run and key, and the file must begin
 //! with the batch that the manifest names. So an old or a foreign journal changes no record.
+//!
+//! The entries of an encrypted segment hold its ciphertext, which goes back below the encryption. So a replay encrypts
+//! nothing, and cannot reuse a keystream.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_host::Disk;
+use millrace_host::disk::encrypted::StoredFile;
 use millrace_host::disk::{Cache, OpenMode};
 use millrace_model::{Offset, Planted, TopicName};
 
@@ -27,6 +33,7 @@ struct JournaledSegment {
     run: u64,
     key: u64,
     base: Offset,
+    keystream: u64,
 }
 
 impl JournaledSegment {
@@ -37,6 +44,19 @@ impl JournaledSegment {
 
 /// The batches of a journal, by segment and position.
 type Segments = BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>;
+
+/// Does with the journal in a stopped node's log `directory` what a start does. A tool must call this before it
+/// rewrites segments, because the entries fit only the present files. `others` are the node's directories, and `disk`
+/// has their keys. Waits for the disk.
+pub fn replay_journal(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    others: &[PathBuf],
+) -> Result<(), StorageError> {
+    let folder = |path: &Path| Folder::new(disk.clone(), path.to_owned());
+    let others = Vec::from_iter(others.iter().map(|path| folder(path)));
+    replay(&folder(directory), &others, Cache::Doubtful)
+}
 
 /// Replays the journal in `root`, syncs the segments, and removes the journal. A crash in between repeats that.
 ///
@@ -51,18 +71,15 @@ pub(crate) fn replay(
     if names.is_empty() {
         return Ok(());
     }
-    // A directory replays its journal before it gets keys, so a journal beside keys is an old copy.
-    if root.disk.keys_of(&root.path).is_none() {
-        // After a failed write, the page cache can hold frames that the disk lacks.
-        let paths = Vec::from_iter(names.iter().map(|name| root.path.join(name)));
-        file_syncs::settle(&*root.disk, &paths, cache)?;
-        let (own, moved): (Segments, Segments) = read(root, &names)?
-            .into_iter()
-            .partition(|(segment, _)| root.disk.exists(&root.path.join(&segment.folder)));
-        replay_into(root, &own, cache)?;
-        for directory in directories.iter().filter(|_| !moved.is_empty()) {
-            replay_into(directory, &moved, cache)?;
-        }
+    // After a failed write, the page cache can hold frames that the disk lacks.
+    let paths = Vec::from_iter(names.iter().map(|name| root.path.join(name)));
+    file_syncs::settle(&*root.disk, &paths, cache)?;
+    let (own, moved): (Segments, Segments) = read(root, &names)?
+        .into_iter()
+        .partition(|(segment, _)| root.disk.exists(&root.path.join(&segment.folder)));
+    replay_into(root, &own, cache)?;
+    for directory in directories.iter().filter(|_| !moved.is_empty()) {
+        replay_into(directory, &moved, cache)?;
     }
     names.iter().try_for_each(|name| root.remove(name))?;
     root.sync()
@@ -74,10 +91,11 @@ fn read(root: &Folder, names: &[&str]) -> Result<Segments, StorageError> {
         let file = root.open(name, OpenMode::Read)?;
         let content = file.read(|file| files::read_whole(file, MAX_FILE_BYTES))?;
         for entry in entries(&content.unwrap_or_default().into()) {
-            let JournalEntry { topic, partition, key, base, position, batches, run } = entry;
+            let JournalEntry { topic, partition, key, base, position, batches, run, keystream } =
+                entry;
             let Ok(topic) = TopicName::new(&topic) else { continue };
             let folder = names::partition(&topic, partition);
-            let segment = JournaledSegment { folder, run, key, base: Offset(base) };
+            let segment = JournaledSegment { folder, run, key, base: Offset(base), keystream };
             segments.entry(segment).or_default().insert(position, batches);
         }
     }
@@ -95,7 +113,7 @@ fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<
     for (segment, writes) in segments {
         let folder = Arc::new(Folder::new(directory.disk.clone(), path.join(&segment.folder)));
         let Some(file) = open_segment(&folder, segment)? else { continue };
-        let bytes = restore(&file, writes)?;
+        let bytes = restore(file, segment.keystream, writes)?;
         if bytes > 0 {
             syncs.add_file(&folder, segment.name());
         }
@@ -131,15 +149,27 @@ fn open_segment(
 }
 
 /// Writes the batches that the file lacks, and returns their bytes. Never leaves a hole.
-fn restore(file: &NamedFile, writes: &BTreeMap<u64, Bytes>) -> Result<usize, StorageError> {
+fn restore(
+    file: NamedFile,
+    keystream: u64,
+    writes: &BTreeMap<u64, Bytes>,
+) -> Result<usize, StorageError> {
+    let stored = file.read(|file| file.below_encryption())?;
+    let stored = stored.unwrap_or(StoredFile { file: file.handle, keystream: 0, content_start: 0 });
+    // The segment was copied since, by a move or a conversion, which has also synced it.
+    if stored.keystream != keystream {
+        return Ok(0);
+    }
+    let file = NamedFile { handle: stored.file, path: file.path };
     let mut length = file.len()?;
     let mut restored_bytes = 0;
     for (position, batches) in writes {
-        if *position > length {
+        let position = stored.content_start + position;
+        if position > length {
             break;
         }
-        if file.read(|file| file.read_new(batches.len(), *position))? != *batches {
-            file.write_at(batches.clone(), *position)?;
+        if file.read(|file| file.read_new(batches.len(), position))? != *batches {
+            file.write_at(batches.clone(), position)?;
             restored_bytes += batches.len();
         }
         length = length.max(position + batches.len() as u64);

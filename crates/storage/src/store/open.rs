@@ -133,6 +133,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
         tags_snapshots: AtomicBool::new(false),
+        journals_ciphertext: AtomicBool::new(false),
         keeps_tiered: AtomicBool::new(false),
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
@@ -283,8 +284,10 @@ fn lock_directory(
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays, &context.options.directories)?;
     let losses = Losses::read(context.folder(path))?;
-    let journal_bytes = journal_bytes(&context, path)?;
+    let total_bytes = disk.space(path).doing("measuring", path)?.total_bytes;
+    let journal_bytes = context.options.journal_bytes.min(total_bytes / DISK_PARTS_FOR_JOURNAL);
     let directory = Directory {
+        is_encrypted: disk.keys_of(path).is_some(),
         journal: Journal::new(folder, journal_bytes),
         allows_direct_writes: root.suits_direct_writes() && !context.options.followers_serve_reads,
         context,
@@ -321,17 +324,6 @@ fn lock_directory(
         losses,
     };
     Ok(LockedDirectory { directory: Arc::new(directory), stop, listing })
-}
-
-/// The size of the journal in the directory at `path`.
-fn journal_bytes(context: &StoreContext, path: &Path) -> Result<u64, StorageError> {
-    let disk = &context.host.disk;
-    if disk.keys_of(path).is_some() {
-        // An encrypted segment takes no appends from a later process, so a replay could not write to it.
-        return Ok(0);
-    }
-    let total_bytes = disk.space(path).doing("measuring", path)?.total_bytes;
-    Ok(context.options.journal_bytes.min(total_bytes / DISK_PARTS_FOR_JOURNAL))
 }
 
 /// Replays the journals that a crash has left. A directory that cannot do so goes offline, and keeps its journal.

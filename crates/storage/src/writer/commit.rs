@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use millrace_host::disk::encrypted::Ciphertext;
 use millrace_host::{DiskFile, log_limited};
 use millrace_model::{Durability, Offset, Planted};
 
@@ -29,6 +30,8 @@ struct LogRound {
     work: PendingWork,
     demand: Demand,
     plan: LogPlan,
+    /// What [`WriteWay::KeepingCiphertext`] has kept.
+    ciphertext: Option<Ciphertext>,
 }
 
 /// What a round wrote for one log.
@@ -125,29 +128,37 @@ impl Writer {
     /// Takes the pending work of the logs, and plans the round.
     fn plan(&self, logs: BTreeMap<u64, Arc<Log>>) -> Vec<LogRound> {
         let directory = &self.directory;
-        let take = |log: &Arc<Log>| take_work(log, directory.journal.is_used());
+        let take = |log: &Arc<Log>| take_work(log, directory.uses_journal());
         let (works, demands): (Vec<_>, Vec<_>) = logs.values().map(take).unzip();
         let room = directory.journal.room(space::spare_bytes(directory));
         let offer = Offer {
             journal_bytes: usize::try_from(room).unwrap_or(usize::MAX),
             allows_direct_writes: directory.allows_direct_writes,
+            is_encrypted: directory.is_encrypted,
         };
         let plans = plan::plan_round(offer, &demands);
         let all = logs.into_values().zip(works).zip(demands.into_iter().zip(plans));
-        all.map(|((log, work), (demand, plan))| LogRound { log, work, demand, plan }).collect()
+        all.map(|((log, work), (demand, plan))| LogRound {
+            log,
+            work,
+            demand,
+            plan,
+            ciphertext: None,
+        })
+        .collect()
     }
 
     /// Does one step for a log. Returns `None` if the step fails, and the log leaves the round.
     fn attempt(
         &mut self,
         mut one: LogRound,
-        step: fn(&mut Writer, &LogRound) -> Result<(), StorageError>,
+        step: fn(&mut Writer, &mut LogRound) -> Result<(), StorageError>,
     ) -> Option<LogRound> {
         if let Err(error) = self.directory.check_online() {
             one.work.answer(&Err(error));
             return None;
         }
-        let Err(error) = step(self, &one) else { return Some(one) };
+        let Err(error) = step(self, &mut one) else { return Some(one) };
         if matches!(error, StorageError::NoSpace) {
             let folder = one.log.path();
             log_limited!(warn, "", folder = %folder.display(), "the disk with this partition's directory has no space for a write");
@@ -161,7 +172,7 @@ impl Writer {
     }
 
     /// Writes the edit that the batches of a log need.
-    fn edit(&mut self, LogRound { log, work, .. }: &LogRound) -> Result<(), StorageError> {
+    fn edit(&mut self, LogRound { log, work, .. }: &mut LogRound) -> Result<(), StorageError> {
         if !work.needs_edit {
             return Ok(());
         }
@@ -192,11 +203,12 @@ impl Writer {
     }
 
     /// Writes a log's pending batches into its files.
-    fn write(&mut self, one: &LogRound) -> Result<(), StorageError> {
-        let LogRound { log, work, .. } = one;
-        for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
-            self.write_run(one, run)?;
+    fn write(&mut self, one: &mut LogRound) -> Result<(), StorageError> {
+        for run in one.work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
+            // The journal takes a log only if it has not rolled, so there is only one run with a ciphertext.
+            one.ciphertext = self.write_run(one, run)?;
         }
+        let LogRound { log, work, .. } = &*one;
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;
@@ -214,15 +226,22 @@ impl Writer {
     }
 
     /// Writes batches that follow each other in one segment.
-    fn write_run(&mut self, one: &LogRound, run: &[PendingWrite]) -> Result<(), StorageError> {
+    fn write_run(
+        &mut self,
+        one: &LogRound,
+        run: &[PendingWrite],
+    ) -> Result<Option<Ciphertext>, StorageError> {
         let PendingWrite { ref segment, position, .. } = run[0];
         let file = segment_file(&one.log, segment, position)?;
         let buffers = Vec::from_iter(run.iter().map(|chunk| chunk.bytes.clone()));
         let written = match one.plan.write {
-            WriteWay::Direct => file.write_uncached(&buffers, position),
-            WriteWay::Cached | WriteWay::Paced => file.write_at(&buffers, position),
+            WriteWay::Direct => file.write_uncached(&buffers, position).map(|()| None),
+            WriteWay::Cached | WriteWay::Paced => file.write_at(&buffers, position).map(|()| None),
+            WriteWay::KeepingCiphertext => {
+                file.write_keeping_ciphertext(&buffers, position).map(Some)
+            }
         };
-        written
+        let ciphertext = written
             .map_err(|error| StorageError::io("writing", &segment.path(FileKind::Log), error))?;
         let last = &run[run.len() - 1];
         let end = last.position_after();
@@ -236,7 +255,7 @@ impl Writer {
             let treatment = Treatment { is_paced, is_released: last.followed };
             self.writeback.written((one.log.number, segment.base), &file, position, end, treatment);
         }
-        Ok(())
+        Ok(ciphertext)
     }
 
     /// Releases the preallocated space that a closed segment did not use.
@@ -248,7 +267,7 @@ impl Writer {
 
     /// Updates the log's state after a write, and adds the log to `round` if it must be synced.
     fn note_written(&self, one: LogRound, round: &mut Unsynced) -> WrittenLog {
-        let LogRound { log, work, demand, plan } = one;
+        let LogRound { log, work, demand, plan, ciphertext } = one;
         let durability = demand.durability;
         self.directory.queued_bytes.fetch_sub(demand.bytes, Ordering::Relaxed);
         let mut state = log.state();
@@ -288,7 +307,7 @@ impl Writer {
                 log: log.clone(),
                 end,
                 moves_durable_end: durability == Durability::Fsync,
-                journal: is_journaled.then_some(JournalWrites { key, chunks: work.chunks }),
+                journal: is_journaled.then(|| JournalWrites::new(key, work.chunks, ciphertext)),
                 waiters: work.waiters,
                 since: work.since,
                 segments,

@@ -28,6 +28,8 @@ pub(super) struct Offer {
     pub(super) journal_bytes: usize,
     /// The file system suits direct writes, and consumers do not read from followers.
     pub(super) allows_direct_writes: bool,
+    /// No file may show the plain batches.
+    pub(super) is_encrypted: bool,
 }
 
 /// What one log brings to a round.
@@ -80,6 +82,8 @@ pub(super) enum FirstSync {
 pub(super) enum WriteWay {
     /// Into the page cache.
     Cached,
+    /// Into the page cache, and the journal gets the encrypted bytes in place of the batches.
+    KeepingCiphertext,
     /// Into the page cache, and `log-writeback` sends them to the disk at an even pace.
     Paced,
     /// Past the page cache.
@@ -103,14 +107,13 @@ pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
     let syncs_files = demands.iter().any(|demand| demand.needs_sync() && !demand.fits_journal());
     let uses_journal = small().map(|demand| demand.bytes).sum::<usize>() <= offer.journal_bytes
         && (!syncs_files || small().count() >= LEAST_JOURNALED_BESIDE_FILES);
-    let plan = |demand: &Demand| LogPlan {
-        first: demand.first_sync(),
-        write: demand.write_way(offer),
-        sync: match demand.needs_sync() {
+    let plan = |demand: &Demand| {
+        let sync = match demand.needs_sync() {
             false => SyncWay::Nothing,
             true if uses_journal && demand.fits_journal() => SyncWay::Journal,
             true => SyncWay::Files,
-        },
+        };
+        LogPlan { first: demand.first_sync(), write: demand.write_way(offer, sync), sync }
     };
     demands.iter().map(plan).collect()
 }
@@ -138,8 +141,10 @@ impl Demand {
         }
     }
 
-    fn write_way(&self, offer: Offer) -> WriteWay {
-        if self.durability == Durability::PageCache {
+    fn write_way(&self, offer: Offer, sync: SyncWay) -> WriteWay {
+        if sync == SyncWay::Journal && offer.is_encrypted {
+            WriteWay::KeepingCiphertext
+        } else if self.durability == Durability::PageCache {
             WriteWay::Paced
         } else if self.is_followed && offer.allows_direct_writes && self.bytes >= LEAST_DIRECT_BYTES
         {
@@ -156,7 +161,8 @@ mod tests {
     use super::SyncWay::{Files, Journal, Nothing};
     use super::*;
 
-    const OFFER: Offer = Offer { journal_bytes: 1 << 20, allows_direct_writes: true };
+    const OFFER: Offer =
+        Offer { journal_bytes: 1 << 20, allows_direct_writes: true, is_encrypted: false };
     const SMALL: Demand = Demand {
         durability: Durability::Fsync,
         bytes: 1000,
@@ -207,6 +213,13 @@ mod tests {
         assert_eq!(alone(Demand { is_new: true, ..SMALL }).first, FirstSync::Folder);
         assert_eq!(alone(Demand { is_new: true, ..RELAXED }).first, FirstSync::Nothing);
         assert_eq!(alone(Demand { change: Change::Roll, ..RELAXED }).first, FirstSync::Manifest);
+    }
+
+    #[test]
+    fn the_journal_of_an_encrypted_directory_gets_ciphertext() {
+        let offer = Offer { is_encrypted: true, ..OFFER };
+        assert_eq!(plan_round(offer, &[SMALL])[0].write, WriteWay::KeepingCiphertext);
+        assert_eq!(plan_round(offer, &[SMALL, LARGE])[0].write, WriteWay::Cached);
     }
 
     #[test]

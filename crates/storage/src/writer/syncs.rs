@@ -10,6 +10,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use millrace_host::disk::encrypted::Ciphertext;
 use millrace_host::{Mutex, Worker};
 use millrace_model::{Offset, Planted};
 use tokio::time::Instant;
@@ -44,9 +45,11 @@ pub(super) struct UnsyncedLog {
 /// What one or more rounds have appended to the active segment of a log.
 pub(super) struct JournalWrites {
     /// See [`crate::manifest::LogFacts::journal_key`].
-    pub(super) key: u64,
-    /// At least one.
-    pub(super) chunks: Vec<PendingWrite>,
+    key: u64,
+    /// See [`JournalEntry::keystream`].
+    keystream: u64,
+    /// At least one. They have the bytes that the segment's file stores.
+    chunks: Vec<PendingWrite>,
 }
 
 /// What one or more rounds have written, and one group commit syncs.
@@ -165,6 +168,21 @@ impl SharedSyncs {
 }
 
 impl JournalWrites {
+    /// `ciphertext` is what an encrypted segment has stored for all `chunks`.
+    pub(super) fn new(
+        key: u64,
+        mut chunks: Vec<PendingWrite>,
+        ciphertext: Option<Ciphertext>,
+    ) -> JournalWrites {
+        let Some(Ciphertext { keystream, mut bytes }) = ciphertext else {
+            return JournalWrites { key, keystream: 0, chunks };
+        };
+        for chunk in &mut chunks {
+            chunk.bytes = bytes.split_to(chunk.bytes.len());
+        }
+        JournalWrites { key, keystream, chunks }
+    }
+
     fn entries(&self, log: &Log) -> impl Iterator<Item = JournalEntry> {
         self.chunks.iter().map(|chunk| JournalEntry {
             topic: log.topic().as_str().to_owned(),
@@ -174,6 +192,7 @@ impl JournalWrites {
             position: chunk.position,
             batches: chunk.bytes.clone(),
             run: log.context.options.runs.current,
+            keystream: self.keystream,
         })
     }
 

@@ -11,8 +11,8 @@ use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipher
 use bytes::Bytes;
 use millrace_model::{Planted, Timestamp};
 
-use super::Shared;
 use super::header::{self, Beginning, HEADER_BYTES, Header, STAMP_AT, UnreadableHeader};
+use super::{Ciphertext, Shared, StoredFile};
 use crate::keys::{DirectoryKeys, Key};
 use crate::{DiskFile, Mutex};
 
@@ -37,6 +37,8 @@ enum Layout {
 }
 
 struct Keystream {
+    /// See [`StoredFile::keystream`].
+    name: u64,
     cipher: EncryptingKey,
     takes_appends: AtomicBool,
     /// No position from here on was written. The largest number as long as that is not known.
@@ -44,10 +46,11 @@ struct Keystream {
 }
 
 impl Keystream {
-    fn new(key: &Key, salt: &[u8], takes_appends: bool, unused_from: u64) -> Arc<Keystream> {
-        let derived = key.derive(b"file", salt);
+    fn new(key: &Key, header: &Header, takes_appends: bool, unused_from: u64) -> Arc<Keystream> {
+        let derived = key.derive(b"file", &header.salt);
         let cipher = UnboundCipherKey::new(&AES_256, &derived[..]).and_then(EncryptingKey::ctr);
         Arc::new(Keystream {
+            name: header.keystream_name(),
             cipher: cipher.expect("the key has 256 bits"),
             takes_appends: AtomicBool::new(takes_appends),
             unused_from: AtomicU64::new(unused_from),
@@ -106,7 +109,7 @@ impl EncryptedFile {
                 if Planted::KeystreamReused.is_here() {
                     is_own = true;
                 }
-                Layout::Encrypted(Keystream::new(&key, &header.salt, is_own, u64::MAX))
+                Layout::Encrypted(Keystream::new(&key, &header, is_own, u64::MAX))
             }
         };
         Ok(Some(self.layout.lock().get_or_insert(found).clone()))
@@ -133,7 +136,7 @@ impl EncryptedFile {
         let salt = self.shared.random.bytes();
         let header = Header { key: number, salt, stamp: self.shared.stamp };
         header.encode(buffer);
-        let keystream = Keystream::new(&key, &header.salt, true, 0);
+        let keystream = Keystream::new(&key, &header, true, 0);
         *self.layout.lock() = Some(Layout::Encrypted(keystream.clone()));
         Ok(keystream)
     }
@@ -231,6 +234,25 @@ impl DiskFile for EncryptedFile {
 
     fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
         self.write_with(bufs, offset, |piece, at| self.inner.write_uncached(piece, at))
+    }
+
+    fn write_keeping_ciphertext(&self, bufs: &[Bytes], offset: u64) -> io::Result<Ciphertext> {
+        // The write comes first, because it refuses bytes that would reuse the keystream.
+        self.write_at(bufs, offset)?;
+        let keystream = self.keystream_to_append()?;
+        let mut bytes = bufs.concat();
+        keystream.apply(&mut bytes, offset);
+        Ok(Ciphertext { keystream: keystream.name, bytes: bytes.into() })
+    }
+
+    fn below_encryption(&self) -> io::Result<Option<StoredFile>> {
+        let file = self.inner.clone();
+        Ok(self.layout()?.map(|layout| match layout {
+            Layout::Plain => StoredFile { file, keystream: 0, content_start: 0 },
+            Layout::Encrypted(keystream) => {
+                StoredFile { file, keystream: keystream.name, content_start: HEADER_BYTES }
+            }
+        }))
     }
 
     fn takes_appends(&self) -> io::Result<bool> {

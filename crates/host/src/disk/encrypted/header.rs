@@ -114,6 +114,11 @@ fn decode(start: &[u8], at: usize) -> Option<Header> {
 }
 
 impl Header {
+    /// The beginning of the salt, which is no secret. Never 0.
+    pub(super) fn keystream_name(&self) -> u64 {
+        u64::from_be_bytes(*self.salt.first_chunk().expect("a salt has 32 bytes")).max(1)
+    }
+
     /// Writes all [`HEADER_BYTES`] into an empty buffer.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let mut copy = [&MARK[..], &self.key.to_be_bytes()[..], &self.salt[..]].concat();

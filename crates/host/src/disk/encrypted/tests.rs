@@ -162,3 +162,20 @@ fn only_files_with_keys_or_values_are_encrypted() {
         assert!(!is_encrypted_name(&other), "{other}");
     }
 }
+
+#[test]
+fn kept_ciphertext_is_what_the_file_stores_and_is_refused_where_a_write_is() {
+    let machine = Machine::new(1);
+    let file = open(&machine.start());
+    write(&file, b"first", 0).unwrap();
+    let parts = [Bytes::from_static(b" and "), Bytes::from_static(b"second")];
+    let kept = file.write_keeping_ciphertext(&parts, 5).unwrap();
+    assert_eq!(kept.bytes, machine.stored()[HEADER_BYTES as usize + 5..]);
+    assert!(file.write_keeping_ciphertext(&[Bytes::from_static(b"other")], 5).is_err());
+
+    let later = open(&machine.start());
+    assert!(later.write_keeping_ciphertext(&parts, 16).is_err());
+    assert_eq!(later.below_encryption().unwrap().unwrap().keystream, kept.keystream);
+    write(&later, b"first", 0).unwrap();
+    assert_ne!(later.below_encryption().unwrap().unwrap().keystream, kept.keystream);
+}
