@@ -103,7 +103,7 @@ impl StoppedNode {
         path: &Path,
         found: Option<DirectoryKeys>,
     ) -> Result<DirectoryKeys, Failure> {
-        let keys = encryption::switch_on(&self.disk, path, &self.master, found);
+        let keys = encryption::switch_on(&self.disk, path, &self.directories, &self.master, found);
         let keys = keys.map_err(|error| failed(path, error))?;
         keys.follow(&*self.disk, &self.master).map_err(|error| failed(path, error))?;
         Ok(keys)

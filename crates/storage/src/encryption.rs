@@ -5,7 +5,7 @@
 //! never cuts an encrypted log as damaged. All functions wait for the disk.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::Disk;
@@ -73,16 +73,17 @@ pub fn refusal_without_keys(directory: &Path) -> String {
 }
 
 /// Makes a formatted directory an encrypted one, unless it is. `found` is from [`read_keys`]. The caller has the
-/// directory's lock.
+/// directory's lock. `others` are the node's directories, as for [`replay_journal`].
 pub fn switch_on(
     disk: &Arc<dyn Disk>,
     directory: &Path,
+    others: &[PathBuf],
     master: &MasterKeys,
     found: Option<DirectoryKeys>,
 ) -> Result<DirectoryKeys, StorageError> {
     if found.is_none() {
         // The journal has plain records, which must be gone before the directory has keys.
-        replay_journal(disk, directory, &[])?;
+        replay_journal(disk, directory, others)?;
     }
     let disk = &**disk;
     let identity = identity(disk, directory)?;

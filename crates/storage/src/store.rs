@@ -3,7 +3,7 @@
 mod awaiting_space;
 pub(crate) mod dormant;
 mod erasing;
-mod links;
+pub(crate) mod links;
 mod losses;
 mod maintenance;
 mod making;

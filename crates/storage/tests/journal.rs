@@ -575,6 +575,21 @@ fn an_encrypted_directory_has_no_journal_until_the_upgrade_is_finalized() {
     });
 }
 
+#[test]
+fn a_damaged_encryption_header_keeps_no_other_log_from_its_batches() {
+    simulate(async {
+        let machine = Machine::on(encrypted_disk(0), &[Small, Small, Small]).await;
+        let sim = machine.sim.synced_copy();
+        for position in [20, 2048 + 20] {
+            sim.flip_bit(Path::new(FIRST_SEGMENT), position).unwrap();
+        }
+        let healthy = "/data/t-1/00000000000000000000.log";
+        assert_ne!(files_of(&sim)[healthy], files_of(&machine.sim)[healthy]);
+        replay_journal(&with_keys(sim_host(&sim, 9), &sim).disk, Path::new("/data"), &[]).unwrap();
+        assert_eq!(files_of(&sim)[healthy], files_of(&machine.sim)[healthy]);
+    });
+}
+
 /// The copy has the same batches, but another keystream.
 #[test]
 fn the_journal_changes_no_copy_of_an_encrypted_segment() {
@@ -599,11 +614,20 @@ fn the_journal_changes_no_copy_of_an_encrypted_segment() {
 fn a_directory_replays_its_journal_before_it_gets_keys() {
     simulate(async {
         let machine = Machine::after(0, &[Small, Small, Small]).await;
-        let sim = machine.sim.synced_copy();
+        // An operator has moved a folder after the power cut.
+        let sim =
+            disk_with(&renamed(&files_of(&machine.sim.synced_copy()), "/data/t-1/", "/more/t-1/"));
         let data = Path::new("/data");
         let identity = "version=1\ncluster.id=AAAAAAAAAAAAAAAAAAAAAQ\nnode.id=1\n";
         MetaProperties::decode(identity).unwrap().write(&*sim.mount(), data).unwrap();
-        encryption::switch_on(&sim.mount(), data, &master(Random::from_seed(7)), None).unwrap();
+        encryption::switch_on(
+            &sim.mount(),
+            data,
+            &["/more".into()],
+            &master(Random::from_seed(7)),
+            None,
+        )
+        .unwrap();
         assert_eq!(journal_of(&sim.synced_copy()), Files::new());
         let mut encrypted = machine.start_on(sim).await.unwrap();
         for _ in 0..3 {

@@ -39,7 +39,7 @@ async fn a_linked_log_opens_as_it_was_and_its_deletion_frees_the_other_disk() {
 }
 
 #[tokio::test]
-async fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_until_it_is_back() {
+async fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_and_the_tools_until_it_is_back() {
     let home = tempfile::tempdir().unwrap();
     let (options, target) = with_linked_log(&home).await;
     let unmounted = home.path().join("unmounted");
@@ -48,7 +48,11 @@ async fn a_link_to_a_disk_that_is_not_mounted_stops_the_start_until_it_is_back()
         panic!("the store has opened without the disk");
     };
     assert!(why.contains("t-0 is a symbolic link whose target is missing"), "{why}");
+    let replay =
+        || millrace_storage::replay_journal(&real_host().disk, &home.path().join("data"), &[]);
+    assert!(replay().unwrap_err().to_string().contains("whose target is missing"));
     fs::rename(&unmounted, &target).unwrap();
+    replay().unwrap();
     let (store, _) = reopen(&options).await;
     assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_end, Offset(3));
 }

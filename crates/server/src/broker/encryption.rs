@@ -63,11 +63,11 @@ pub(super) fn open_directories(config: &Config, host: &mut Host) -> Result<Forma
     }
     let mut formatted = format::open(config, host)?;
     let mut all = Vec::new();
-    for path in format::directories(config) {
-        if formatted.unusable.iter().any(|(unusable, _)| *unusable == path) {
-            continue;
-        }
-        match switch_on(&disk, &path, &master)? {
+    let is_usable =
+        |path: &PathBuf| formatted.unusable.iter().all(|(unusable, _)| unusable != path);
+    let usable = Vec::from_iter(format::directories(config).into_iter().filter(is_usable));
+    for path in usable.iter().cloned() {
+        match switch_on(&disk, &path, &usable, &master)? {
             Ok(keys) => all.push(keys),
             Err(why) if path == config.metadata_log_dir => {
                 return refuse(format!("Cannot encrypt the metadata directory: {why}."));
@@ -87,6 +87,7 @@ pub(super) fn open_directories(config: &Config, host: &mut Host) -> Result<Forma
 fn switch_on(
     shared: &Arc<dyn Disk>,
     path: &Path,
+    others: &[PathBuf],
     master: &MasterKeys,
 ) -> Result<Result<DirectoryKeys, String>, ConfigError> {
     let disk = &**shared;
@@ -100,7 +101,7 @@ fn switch_on(
         Err(why) => return refuse(encryption::refusal(path, &why)),
         Ok(found) => found,
     };
-    let keys = encryption::switch_on(shared, path, master, found);
+    let keys = encryption::switch_on(shared, path, others, master, found);
     if let Some(problem) = keys.as_ref().ok().and_then(|keys| follow(disk, keys, master)) {
         tracing::warn!("{problem}");
     }

@@ -99,6 +99,12 @@ mod tests {
     }
 
     #[test]
+    fn the_entry_of_an_encrypted_segment_ends_with_its_keystream() {
+        let frame = frame_of(JournalEntry { keystream: 6, ..entry(100, 2) });
+        assert!(FORMAT.content_of(&frame).unwrap().ends_with(b"\x41\x06\0\0\0\0\0\0\0"));
+    }
+
+    #[test]
     fn frames_are_found_after_a_torn_one_and_after_the_rest_of_an_overwritten_one() {
         let mut file = [entry(1, 10_000), entry(2, 10), entry(3, 10)].map(frame_of).concat();
         file[..BLOCK_BYTES].copy_from_slice(&frame_of(entry(4, 10)));

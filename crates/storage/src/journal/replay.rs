@@ -18,13 +18,14 @@ use millrace_host::disk::{Cache, OpenMode};
 use millrace_model::{Offset, Planted, TopicName};
 
 use super::{JournalEntry, MAX_FILE_BYTES, entries};
-use crate::error::{IfExists, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
 use crate::file_syncs::{self, FileSyncs, START_GROUP};
 use crate::files::{self, Folder, NamedFile};
 use crate::manifest::Growth;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind, JOURNAL_FILES};
 use crate::segment;
+use crate::store::links;
 
 /// A segment as the journal names it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +49,9 @@ type Segments = BTreeMap<JournaledSegment, BTreeMap<u64, Bytes>>;
 /// Does with the journal in a stopped node's log `directory` what a start does. A tool must call this before it
 /// rewrites segments, because the entries fit only the present files. `others` are the node's directories, and `disk`
 /// has their keys. Waits for the disk.
+///
+/// # Errors
+/// Also without a journal, if the folder of a partition is a link whose target is missing.
 pub fn replay_journal(
     disk: &Arc<dyn Disk>,
     directory: &Path,
@@ -55,7 +59,9 @@ pub fn replay_journal(
 ) -> Result<(), StorageError> {
     let folder = |path: &Path| Folder::new(disk.clone(), path.to_owned());
     let others = Vec::from_iter(others.iter().map(|path| folder(path)));
-    replay(&folder(directory), &others, Cache::Doubtful)
+    let root = folder(directory);
+    links::check_targets(&root, &disk.list(directory).doing("listing", directory)?)?;
+    replay(&root, &others, Cache::Doubtful)
 }
 
 /// Replays the journal in `root`, syncs the segments, and removes the journal. A crash in between repeats that.
@@ -143,7 +149,11 @@ fn open_segment(
     let file = folder.open(&segment.name(), OpenMode::ReadWrite).if_exists()?;
     let Some(file) = file else { return Ok(None) };
     // The first batch of a segment never goes into the journal.
-    let first = file.read(|file| segment::header_at(file, 0))?;
+    let first = match file.read(|file| segment::header_at(file, 0)) {
+        // An unreadable encryption header closes only its own log, when the start opens that.
+        Err(error) if error.is_wrong_file() => None,
+        first => first?,
+    };
     let is_own = first.is_some_and(|first| first.crc == listed.newest().batches.first_checksum);
     Ok(is_own.then_some(file))
 }

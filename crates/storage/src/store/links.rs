@@ -23,24 +23,14 @@ struct Link {
 /// the start would take the two paths for two copies, and the removal of one would remove the files of both.
 ///
 /// # Errors
-/// If the link of a partition has no target. Its disk is probably not mounted, and a start without that disk would
-/// drop the partition's entries in the journal.
+/// As [`check_targets`].
 pub(super) fn check(
     root: &Folder,
     entries: &mut Vec<DirectoryEntry>,
     directories: &[LogDirectory],
 ) -> Result<(), StorageError> {
     let disk = &*root.disk;
-    let is_broken = |entry: &&DirectoryEntry| {
-        entry.is_link && !entry.is_directory && names::parse_partition(&entry.name).is_some()
-    };
-    if let Some(broken) = entries.iter().find(is_broken) {
-        return Err(StorageError::Offline(format!(
-            "{} is a symbolic link whose target is missing. Mount the disk that has the partition's directory, \
-             and start the broker again. If that disk is lost, remove the link",
-            root.path.join(&broken.name).display()
-        )));
-    }
+    check_targets(root, entries)?;
     let own = links_among(disk, &root.path, entries);
     if own.is_empty() {
         return Ok(());
@@ -59,6 +49,22 @@ pub(super) fn check(
             root.sync()?;
             entries.retain(|entry| Some(entry.name.as_ref()) != link.path.file_name());
         }
+    }
+    Ok(())
+}
+
+/// Fails if the link of a partition has no target. Its disk is probably not mounted. Without that disk, a replay would
+/// drop the partition's entries in the journal, and a decryption would remove the keys of its segments.
+pub(crate) fn check_targets(root: &Folder, entries: &[DirectoryEntry]) -> Result<(), StorageError> {
+    let is_broken = |entry: &&DirectoryEntry| {
+        entry.is_link && !entry.is_directory && names::parse_partition(&entry.name).is_some()
+    };
+    if let Some(broken) = entries.iter().find(is_broken) {
+        return Err(StorageError::Offline(format!(
+            "{} is a symbolic link whose target is missing. Mount the disk that has the partition's directory, \
+             and try again. If that disk is lost, remove the link",
+            root.path.join(&broken.name).display()
+        )));
     }
     Ok(())
 }

@@ -171,6 +171,7 @@ fn kept_ciphertext_is_what_the_file_stores_and_is_refused_where_a_write_is() {
     let parts = [Bytes::from_static(b" and "), Bytes::from_static(b"second")];
     let kept = file.write_keeping_ciphertext(&parts, 5).unwrap();
     assert_eq!(kept.bytes, machine.stored()[HEADER_BYTES as usize + 5..]);
+    assert_eq!(kept.keystream.to_be_bytes(), machine.stored()[24..32], "the salt begins there");
     assert!(file.write_keeping_ciphertext(&[Bytes::from_static(b"other")], 5).is_err());
 
     let later = open(&machine.start());
