@@ -1,16 +1,18 @@
 #!/usr/bin/env python3
 """Three brokers lose their power at once, on real file systems. No acknowledged record may be missing afterwards.
 
-    tests/run power-cuts                    CUTS=5 for each of ext4, XFS and btrfs, without and with linked folders
+    tests/run power-cuts                    CUTS=5 for each of ext4, XFS and btrfs, plain, with linked folders and encrypted
     CASES="xfs xfs-linked" tests/run power-cuts
+    MILLRACE_OLD_BIN=...                    adds the cases back and back-encrypted, in which that release starts after each cut
 
 Each broker has its own file system, so that no broker's sync saves the data of another. In the linked cases, half of
 its partition folders are symbolic links to a second file system of its own.
 These file systems are on loop devices, whose files are on one outer file system. A cut shuts the outer one down without
 a flush. So all lose both the page cache and the "cache of the disk" at the same moment, as real disks do.
+In the encrypted cases, `storage decrypt` runs after every second cut, and must replay the journal as a start does.
 On tmpfs and overlayfs the brokers are only killed, and must log no warning about their files.
 """
-import fcntl, itertools, os, random, re, shutil, signal, struct, tempfile, time
+import base64, fcntl, itertools, os, random, re, shutil, signal, struct, tempfile, time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -22,6 +24,7 @@ from processes import DEADLINE, end_all, free_port, left, output_of, until
 from single_broker import BINARY, Broker
 
 CUTS = int(os.environ.get("CUTS", 5))
+OLD_BINARY = os.environ.get("MILLRACE_OLD_BIN")
 NODES = (1, 2, 3)
 PARTITIONS = {"many": 24, "few": 2}
 # EXT4_IOC_SHUTDOWN, and its flag that drops all unsynced data.
@@ -60,7 +63,9 @@ def both_on_many() -> Round:
 class Cluster:
     """Brokers whose data is in `data`, in a folder for each node. Their properties and their output are not."""
 
-    def __init__(self, folder: Path, data: Path) -> None:
+    def __init__(self, folder: Path, data: Path, is_encrypted: bool = False, binary: str = BINARY) -> None:
+        keys = folder / "master.keys"
+        keys.write_bytes(b"cuts=" + base64.b64encode(os.urandom(32)))
         ports = {node: (free_port(), free_port()) for node in NODES}
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port, _ in ports.values())
         self.brokers = [Broker("millrace", f"{folder}/{node}", {
@@ -71,7 +76,8 @@ class Cluster:
             "default.replication.factor": 3, "min.insync.replicas": 2, "log.segment.bytes": 1 << 20,
             # Cuts then meet checkpoints of the journal and of the rows.
             "millrace.log.journal.bytes": 2 << 20, "replica.high.watermark.checkpoint.interval.ms": 300,
-        }) for node, (port, controller) in ports.items()]
+            **({"millrace.encryption.key.file": keys} if is_encrypted else {}),
+        }, binary) for node, (port, controller) in ports.items()]
         self.acknowledged: dict[Place, bytes] = {}
         self.loads = itertools.cycle((small_on_many, large_on_many, both_on_many))
         self.data = data
@@ -98,6 +104,17 @@ class Cluster:
     def kill(self) -> None:
         for broker in self.brokers:
             broker.end(signal.SIGKILL)
+
+    def decrypt(self) -> None:
+        for broker in self.brokers:
+            output_of(BINARY, "storage", "decrypt", "-c", broker.properties)
+
+    def switch_to(self, binary: str) -> None:
+        """Stops the brokers that run, and starts all with this binary."""
+        for broker in self.brokers:
+            broker.end(signal.SIGTERM)
+            broker.binary = binary
+        self.start()
 
     def link_folders(self, second: Path) -> None:
         """Stops the brokers, and moves every other partition folder below `second`, as an operator with a full disk does."""
@@ -190,7 +207,8 @@ def cut_power(folder: Path) -> None:
     os.close(descriptor)
 
 
-def with_power_cuts(kind: str, folder: Path, has_links: bool = False) -> str:
+def with_power_cuts(kind: str, folder: Path, has_links: bool = False, is_encrypted: bool = False, older: str | None = None) -> str:
+    """With an `older` binary, the cluster comes from that release, is not finalized, and goes back to it after each cut."""
     disk, data, second = folder / "disk", folder / "data", folder / "second"
     images = {top / str(node): disk / f"{top.name}-{node}.img" for top in ([data, second] if has_links else [data]) for node in NODES}
     format_file(folder / "disk.img", 2048 * (len(images) + 1), "ext4")
@@ -206,17 +224,22 @@ def with_power_cuts(kind: str, folder: Path, has_links: bool = False) -> str:
             for target, image in images.items():
                 mounts.enter_context(mounted(target, "-o", "loop", image))
             if cluster:
-                cluster.start()
+                if is_encrypted and not older and cuts % 2 == 0:
+                    cluster.decrypt()
+                cluster.switch_to(older or BINARY)
                 replays += cluster.output().count(REPLAYED)
                 cluster.check()
             else:
-                cluster = Cluster(folder, data)
+                cluster = Cluster(folder, data, is_encrypted, older or BINARY)
                 if has_links:
                     cluster.link_folders(second)
             if cuts < CUTS:
+                if older:
+                    cluster.switch_to(BINARY)
                 cluster.write_until(partial(cut_power, disk))
     assert cluster
-    assert replays, "no cut has left a record in the journal only"
+    has_journal = not (older and is_encrypted)
+    assert replays or not has_journal, "no cut has left a record in the journal only"
     return f"{len(cluster.acknowledged)} records in {CUTS} cuts; {replays} starts restored records from the journal"
 
 
@@ -234,7 +257,11 @@ def with_a_kill(kind: str, folder: Path) -> str:
 def main() -> None:
     cases: dict[str, Callable[[Path], str]] = {}
     for kind in ("ext4", "xfs", "btrfs"):
-        cases |= {kind: partial(with_power_cuts, kind), f"{kind}-linked": partial(with_power_cuts, kind, has_links=True)}
+        cases |= {kind: partial(with_power_cuts, kind), f"{kind}-linked": partial(with_power_cuts, kind, has_links=True),
+                  f"{kind}-encrypted": partial(with_power_cuts, kind, is_encrypted=True)}
+    if OLD_BINARY:
+        cases |= {"back": partial(with_power_cuts, "ext4", older=OLD_BINARY),
+                  "back-encrypted": partial(with_power_cuts, "ext4", is_encrypted=True, older=OLD_BINARY)}
     cases |= {kind: partial(with_a_kill, kind) for kind in ("tmpfs", "overlay")}
     chosen = os.environ.get("CASES", "").split() or list(cases)
     for name in chosen:
