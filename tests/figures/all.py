@@ -9,8 +9,12 @@ The figures of the image need Docker, and come from `tests/run image figures`.
     --out FOLDER     gets figures.jsonl and tables.md after each figure; by default a new folder in TMPDIR.
                      A further run of the same binary adds to them, and --rounds 0 only prints the tables
     --rounds 1       after a warm-up, the systems take turns round by round, while the others' clusters are idle
-    --systems LIST   of kafka, millrace, millrace-page-cache and kafka-fsync. Without it the first two run,
-                     and the third too, except for transactions, starts, handshakes and faults
+    --systems LIST   of kafka, millrace, millrace-page-cache, kafka-fsync, millrace-encrypted, and millrace-old with its
+                     binary in MILLRACE_OLD_BIN. Without it the first two run, and the third too, except for transactions,
+                     starts, handshakes and faults
+    --slow-disks fs=ext4[,flush_us=1000,...]
+                     gives each broker an emulated network disk with these settings of tests/support/slow-disk.
+                     That needs root, FUSE, a C compiler and 12 GiB of memory
     --warm-up 900    seconds after which the first warm-up of three brokers begins no further pass.
                      Every other warm-up gets a third
     --seconds 5      of a measured phase; some take a multiple or a half

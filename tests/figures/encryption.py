@@ -6,7 +6,8 @@
 
 Each has a cluster of its own, and takes about 20 s a round. With --rounds 2 they take turns.
 """
-import base64, os, time
+import time
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -27,10 +28,7 @@ class Encrypted(Cluster):
     """Brokers with a master key."""
 
     def __init__(self, system: System, folder: str) -> None:
-        os.makedirs(folder)
-        Path(folder, "master.keys").write_bytes(b"figures=" + base64.b64encode(os.urandom(32)))
-        self.settings = {"millrace.encryption.key.file": f"{folder}/master.keys"}
-        super().__init__(system, folder)
+        super().__init__(replace(system, is_encrypted=True), folder)
 
 
 def check_files(cluster: Cluster, topic: str) -> None:

@@ -5,15 +5,16 @@
 A name is that of a shape in harness/shapes.py. Each shape runs with Java's client and with librdkafka, at its size and at ten
 times its size, on three brokers that acknowledge from the page cache. Beside it a quiet client writes 100 records a second
 to another topic. The figures are the shape's rate, the brokers' CPU for one of its records, and the quiet client's p99.
+That p99 is compared only where a rate or a quota gives both systems the same load.
 Consumers that catch up have fetch.max.wait.ms=10, since each pass ends with a wait. Only catch-up-min-bytes keeps the default.
 A shape can send a JVM down paths that the warm-up has missed. If compilers work during a measurement, that shape gets
 a warm-up of its own, and is measured again. A cold Kafka is slower, but can seem to take less CPU: its clients send fewer requests.
 
-The last table has the rows in which Millrace does worst. A row is *behind* if Millrace's best round is more than a tenth
-worse than Kafka's worst one. Then the exit status is 1. One round knows no noise, so repeat its rows with --rounds 3.
+The last table has the rows in which Millrace does worst. A row is *behind* if Millrace's median is more than a tenth worse
+than Kafka's. Such a workload gets five more rounds. If it is still behind then, the exit status is 1.
 librdkafka comes from confluent-kafka, which `tests/run compat` installs; MILLRACE_TEST_PYTHON names another Python that has it.
 """
-import os, sys, threading, time
+import math, os, sys, threading, time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -37,6 +38,7 @@ QUIET = "produce --throughput 100 --record-size 100 --topic quiet"
 ROUND_TRIP_SECONDS = 0.05
 QUOTA_BYTES = 2_000_000
 FILLED_BYTES = 100_000_000
+SMALL_RECORD_BYTES, SMALL_BUFFER_BYTES = 100, 1_000_000
 LARGE_MESSAGES = {"max.message.bytes": 8_000_000}
 # The warm-up runs these, which have the requests of all others.
 REHEARSED = ("small-records", "transactions", "topic-lz4", "produce-tls", "catch-up", "many-groups", "consumer-protocol", "queue")
@@ -146,6 +148,9 @@ def load_options(cluster: Swept, shape: Shape, client: str, topic: str) -> list[
 
     # The two clients have other defaults for these.
     producer = {"acks": "all", "enable.idempotence": "true", **shape.producer}
+    if client == JAVA and shape.record_bytes <= SMALL_RECORD_BYTES:
+        # Full buffers of 32 MiB hold so many objects that the client's garbage collector would decide the rate.
+        producer["buffer.memory"] = SMALL_BUFFER_BYTES
     consumer = {"auto.offset.reset": "earliest", "enable.auto.commit": "false", "isolation.level": "read_uncommitted", **shape.consumer}
     if not shape.producers:
         # Otherwise the rate counts pauses of the client: at the end of each pass, and whenever librdkafka's queue is full.
@@ -186,7 +191,9 @@ def run_load(shape: Shape, client: str, run: Run) -> tuple[dict[str, float], Cos
     rate = (after["records"] - before["records"]) / (after["seconds"] - before["seconds"])
     # A rate above the offered one only shows that the clients had fallen behind before.
     figures = {"records/s": min(rate, shape.offered_rate()),
-               "broker CPU a record, µs": cost.cores * 1e6 / max(rate, 1), "quiet p99, ms": quiet["latency_ms"]["p99"]}
+               "broker CPU a record, µs": cost.cores * 1e6 / max(rate, 1)}
+    if shape.offered_rate() < math.inf or LIMITED in (shape.producer.get("client.id"), shape.consumer.get("client.id")):
+        figures["quiet p99, ms"] = quiet["latency_ms"]["p99"]
     return figures, cost
 
 
@@ -218,8 +225,13 @@ def prepare() -> None:
         sys.exit(f"{PYTHON} lacks confluent-kafka: run `tests/run compat` once, or set MILLRACE_TEST_PYTHON")
 
 
+def is_behind(workload: str, book: Book) -> bool:
+    return worst_rows([entry for entry in book.entries if entry.get("workload") == workload], "millrace-page-cache")[1] > 0
+
+
 def workloads(shape: Shape) -> list[Workload]:
-    return [Workload(title(sized, client), TABLE, partial(measure, sized, client), rehearse, EQUAL_DURABILITY, Swept, prepare=prepare)
+    return [Workload(title(sized, client), TABLE, partial(measure, sized, client), rehearse, EQUAL_DURABILITY, Swept, prepare=prepare,
+                     is_doubtful=partial(is_behind, title(sized, client)))
             for client in shape.clients for sized in (shape, shape.large())]
 
 

@@ -11,7 +11,8 @@ from .cluster import SYSTEMS
 
 LEGEND = """\
 A cell is the median of its values, with the least and the most where there are several. A ratio is Millrace / Kafka, and is
-**bold** where Kafka is ahead. "Kafka" and "Millrace" have their default durability: Kafka acknowledges from the page cache,
+**bold** where Kafka is ahead. In a table without Kafka, the older Millrace takes its place.
+"Kafka" and "Millrace" have their default durability: Kafka acknowledges from the page cache,
 Millrace after fsync. CPU is that of all brokers and of all the kernel's threads, which also work for other programs,
 without the JVM's compilers. The systems take turns round by round, so a drift of the machine meets all of them."""
 
@@ -28,13 +29,14 @@ class Book:
         folder.mkdir(parents=True, exist_ok=True)
         self.entries = list(map(json.loads, self.file.read_text().splitlines())) if self.file.exists() else []
 
-    def sign(self) -> None:
-        """Says what is measured, and where. Refuses a folder with figures of another binary."""
+    def sign(self, slow_disks: list[str] | None) -> None:
+        """Says what is measured, and where. Refuses a folder with figures of another binary or of other disks."""
         binary = hashlib.sha256(Path(BINARY).read_bytes()).hexdigest()
         if not self.entries:
-            self.add(binary=binary, heading=heading())
-        elif self.entries[0]["binary"] != binary:
-            raise SystemExit(f"{self.file} has figures of another binary than {BINARY}: give --out a new folder")
+            disks = f"\nEach broker has an emulated network disk with {', '.join(slow_disks)}." if slow_disks else ""
+            self.add(binary=binary, slow_disks=slow_disks, heading=heading() + disks)
+        elif (self.entries[0]["binary"], self.entries[0].get("slow_disks")) != (binary, slow_disks):
+            raise SystemExit(f"{self.file} has figures of other disks, or of another binary than {BINARY}: give --out a new folder")
 
     def add(self, **entry: object) -> None:
         self.entries.append(entry)
@@ -79,7 +81,7 @@ def values_of(entries: list[dict[str, Any]]) -> dict[str, dict[str, dict[str, li
 
 
 def worst_rows(entries: list[dict[str, Any]], system: str) -> tuple[str, int]:
-    """A table of the figures in which `system` does worst beside Kafka, and how many are behind in all their rounds."""
+    """A table of the figures in which `system` does worst beside Kafka, and how many of their medians are behind."""
     rated = []
     for workload, figures in values_of(entries).items():
         for figure, values in figures.items():
@@ -87,7 +89,7 @@ def worst_rows(entries: list[dict[str, Any]], system: str) -> tuple[str, int]:
             if ours and kafka:
                 # The first should be the smaller one.
                 less, more = (kafka, ours) if is_more_better(figure) else (ours, kafka)
-                is_behind = min(less) > max(more) * (1 + MARGIN)
+                is_behind = median(less) > median(more) * (1 + MARGIN)
                 cells = [workload, figure, spread(kafka), spread(ours), ratio(figure, ours, kafka), "behind" * is_behind]
                 rated.append((is_behind, median(less) / median(more) if median(more) else math.inf, cells))
     rated.sort(reverse=True)
@@ -103,7 +105,8 @@ def table(entries: list[dict[str, Any]]) -> str:
     rows = values_of(entries)
     measured = {entry["system"] for entry in entries if "figures" in entry}
     systems = [name for name in SYSTEMS if name in measured]
-    with_ratio = [name for name in systems if "kafka" in systems and SYSTEMS[name].product == "millrace"]
+    peer = next((name for name in ("kafka", "millrace-old") if name in systems), "")
+    with_ratio = [name for name in systems if peer and name != peer and SYSTEMS[name].product == "millrace"]
     head = ["workload", "figure"]
     for name in systems:
         head += [SYSTEMS[name].title, "ratio"] if name in with_ratio else [SYSTEMS[name].title]
@@ -114,7 +117,7 @@ def table(entries: list[dict[str, Any]]) -> str:
             for name in systems:
                 cells.append(spread(values.get(name, [])))
                 if name in with_ratio:
-                    cells.append(ratio(figure, values.get(name, []), values.get("kafka", [])))
+                    cells.append(ratio(figure, values.get(name, []), values.get(peer, [])))
             lines.append(row(cells))
     remarks = [f"- {SYSTEMS[entry['system']].title}, round {entry['round']}: {entry['remark']}."
                for entry in entries if "remark" in entry]

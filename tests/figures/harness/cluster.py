@@ -1,5 +1,5 @@
 """The systems that are compared, and a cluster of any of them."""
-import os, re, time
+import base64, os, re, shutil, tempfile, time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -9,6 +9,7 @@ from pathlib import Path
 from processes import DEADLINE, Failed, free_port, output_of
 from single_broker import BINARY, Answer, Broker, exchange
 
+from . import slow_disks
 from .cost import NothingDone
 from .wire import METADATA, array, text
 
@@ -20,6 +21,9 @@ class System:
     title: str
     product: str
     settings: Mapping[str, object]
+    is_encrypted: bool = False
+    # Runs the brokers in place of the binary that is measured, which still makes the load.
+    binary: str | None = None
 
 
 # In the order of the tables' columns: each product's default durability is first.
@@ -28,6 +32,8 @@ SYSTEMS = {
     "millrace": System("Millrace", "millrace", {"millrace.durability": "fsync"}),
     "millrace-page-cache": System("Millrace, page cache", "millrace", {"millrace.durability": "page-cache"}),
     "kafka-fsync": System("Kafka, fsync", "kafka", {"log.flush.interval.messages": 1}),
+    "millrace-encrypted": System("Millrace, encrypted", "millrace", {"millrace.durability": "fsync"}, is_encrypted=True),
+    "millrace-old": System("older Millrace", "millrace", {"millrace.durability": "fsync"}, binary=os.environ.get("MILLRACE_OLD_BIN")),
 }
 
 # No default that decides a figure is changed. These keep a workload from disturbing the next one.
@@ -96,14 +102,21 @@ class Cluster:
             "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
             "default.replication.factor": self.size, "offsets.topic.replication.factor": self.size,
             "min.insync.replicas": min(self.size, 2), **SETTINGS, **system.settings, **self.settings}
+        if system.is_encrypted:
+            os.makedirs(folder, exist_ok=True)
+            Path(folder, "master.keys").write_bytes(b"figures=" + base64.b64encode(os.urandom(32)))
+            common["millrace.encryption.key.file"] = f"{folder}/master.keys"
         self.nodes: dict[int, Node] = {}
         for node, (port, controller) in ports.items():
             listeners = [Listener("PLAINTEXT", port, port), *self.more_listeners()]
             bound = ",".join(f"{listener.name}://127.0.0.1:{listener.port}" for listener in listeners)
             advertised = ",".join(f"{listener.name}://127.0.0.1:{listener.advertised_port}" for listener in listeners)
             own = {"node.id": node, "advertised.listeners": advertised, "listeners": f"{bound},CONTROLLER://127.0.0.1:{controller}"}
-            self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own | self.settings_of(node), binary)
-            self.nodes[node].port = port
+            data = f"{folder}/{node}/data"
+            if disks := slow_disks.MOUNTED:
+                own["log.dirs"] = data = tempfile.mkdtemp(dir=disks[node % len(disks)])
+            self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own | self.settings_of(node), system.binary or binary)
+            self.nodes[node].port, self.nodes[node].data = port, data
         self.brokers = list(self.nodes.values())
         self.bootstrap = ",".join(f"127.0.0.1:{broker.port}" for broker in self.brokers)
         began = time.monotonic()
@@ -141,6 +154,11 @@ class Cluster:
                 for partition in partitions.values())
 
         wait("all replicas are in sync", lambda: all(map(is_in_sync, self.brokers)))
+
+    def remove_data(self) -> None:
+        """The brokers must have ended."""
+        for broker in self.brokers:
+            shutil.rmtree(broker.data, ignore_errors=True)
 
     def is_whole(self) -> bool:
         return all(broker.process.poll() is None for broker in self.brokers)

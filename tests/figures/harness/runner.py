@@ -1,6 +1,7 @@
 """Runs workloads on the systems, which take turns round by round. `all.py` describes the options."""
 import argparse, os, resource, shutil, signal, subprocess, sys, tempfile, time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from itertools import product
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 from processes import DEADLINE, STARTED, Failed, Late, end_all, output_of
 from single_broker import BINARY, KIT
 
+from . import slow_disks
 from .book import Book
 from .cluster import SYSTEMS, Cluster
 from .cost import Cost, Meter, warm_up
@@ -17,6 +19,7 @@ WITH_PAGE_CACHE = (*DEFAULT_DURABILITIES, "millrace-page-cache")
 MILLRACE_ALONE = ("millrace",)
 # Other work on so many cores gets a remark.
 DISTURBING_CORES = 0.2
+REPEATS = 5
 
 
 @dataclass(frozen=True)
@@ -73,6 +76,8 @@ class Workload:
     is_fault: bool = False
     # Builds or fetches a load program, before anything is measured.
     prepare: Callable[[], object] | None = None
+    # Whether the figures so far are so doubtful that the workload gets REPEATS more rounds.
+    is_doubtful: Callable[[Book], bool] = lambda _: False
 
     def runs_on(self, system: str, chosen: Sequence[str] | None) -> bool:
         """--systems can choose any durability, but not Kafka for a figure of Millrace alone."""
@@ -97,6 +102,8 @@ class Turn:
         for process in self.processes:
             process.kill()
             process.wait()
+        if self.cluster:
+            self.cluster.remove_data()
         shutil.rmtree(self.folder, ignore_errors=True)
         self.cluster, self.warm_ups, self.has_restarted, self.processes = None, {}, False, []
 
@@ -159,11 +166,20 @@ def take_turns(book: Book, sizes: argparse.Namespace, steps: list[tuple[Workload
     """Measures each step on all systems before the next one, in the opposite order in every second round."""
     with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
         all_turns = [Turn(book, sizes, system, f"{folder}/{system}") for system in systems]
-        try:
+
+        def measure(steps: list[tuple[Workload, int]]) -> list[bool]:
             return [turn.attempt(workload, number) for workload, number in steps for turn in all_turns[::1 if number % 2 else -1]
                     if workload.runs_on(turn.system, sizes.systems)]
+
+        try:
+            outcomes = measure(steps)
+            last = max(number for _, number in steps)
+            doubtful = [workload for workload, number in steps if number == last and workload.is_doubtful(book)]
+            return outcomes + measure([(workload, last + 1 + more) for more in range(REPEATS) for workload in doubtful])
         finally:
             end_all()
+            for turn in all_turns:
+                turn.end()
 
 
 def measure_all(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> bool:
@@ -195,6 +211,7 @@ def parse(usage: str | None, names: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--systems", type=lambda words: words.split(","), default=[])
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--out", type=Path)
+    parser.add_argument("--slow-disks", type=lambda words: words.split(","))
     for option, default in {"seconds": 5, "warm-up": 900, "limit": 300, "gb": 0.5, "tier-gib": 10}.items():
         parser.add_argument(f"--{option}", type=positive, default=default)
     for option, default in {"partitions": 1000, "connections": 2000, "groups": 1000, "commits": 1_000_000,
@@ -212,7 +229,9 @@ def prepare(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) ->
     """Finds what is missing before the first minutes are spent."""
     if not os.access(BINARY, os.X_OK):
         raise SystemExit(f"{BINARY} is missing: set MILLRACE_BIN, or let `tests/run figures` build it")
-    book.sign()
+    if "millrace-old" in sizes.systems and not SYSTEMS["millrace-old"].binary:
+        raise SystemExit("the system millrace-old needs its binary in MILLRACE_OLD_BIN")
+    book.sign(sizes.slow_disks)
     try:
         if any(workload.runs_on(system, sizes.systems) for workload in workloads for system in ("kafka", "kafka-fsync")):
             fetch_kafka()
@@ -239,7 +258,8 @@ def main(usage: str | None, choices: Mapping[str, Sequence[Workload]], conclude:
     elif not book.entries:
         raise SystemExit(f"{book.folder} has no figures to print: give --out the folder of a run")
     try:
-        outcomes = [measure_all(book, sizes, workloads)]
+        with slow_disks.mounted(sizes.slow_disks) if sizes.slow_disks and sizes.rounds > 0 else nullcontext():
+            outcomes = [measure_all(book, sizes, workloads)]
     except KeyboardInterrupt:
         outcomes = [False]
     print(book.tables(), end="", flush=True)
