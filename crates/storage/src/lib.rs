@@ -64,6 +64,7 @@ mod journal;
 mod key_format;
 mod keys;
 pub mod legacy;
+mod links;
 mod log;
 mod log_identity;
 mod log_loader;

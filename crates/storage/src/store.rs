@@ -3,7 +3,6 @@
 mod awaiting_space;
 pub(crate) mod dormant;
 mod erasing;
-pub(crate) mod links;
 mod losses;
 mod maintenance;
 mod making;

@@ -21,11 +21,11 @@ use super::{JournalEntry, MAX_FILE_BYTES, entries};
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::file_syncs::{self, FileSyncs, START_GROUP};
 use crate::files::{self, Folder, NamedFile};
+use crate::links;
 use crate::manifest::Growth;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind, JOURNAL_FILES};
 use crate::segment;
-use crate::store::links;
 
 /// A segment as the journal names it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -351,7 +351,7 @@ fn list_folders(
 ) -> Result<Listing, StorageError> {
     let mut folders = Vec::new();
     let mut entries = root.disk.list(&root.path).doing("listing", &root.path)?;
-    super::links::check(root, &mut entries, directories)?;
+    crate::links::check(root, &mut entries, directories)?;
     for entry in entries {
         if !entry.is_directory || entry.name == CLUSTER_METADATA {
             continue;

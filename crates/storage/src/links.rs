@@ -24,7 +24,7 @@ struct Link {
 ///
 /// # Errors
 /// As [`check_targets`].
-pub(super) fn check(
+pub(crate) fn check(
     root: &Folder,
     entries: &mut Vec<DirectoryEntry>,
     directories: &[LogDirectory],
