@@ -121,6 +121,8 @@ pub struct Cluster {
     pub encryption: Option<Encryption>,
     /// Whether all faults and their effects are over.
     pub is_calm: bool,
+    /// Until then, a machine that only receives on a connection may not know that the connection was reset.
+    pub resets_noticed_at: Duration,
     /// Random numbers for faults.
     pub rng: StdRng,
     /// Since the beginning.
@@ -199,6 +201,7 @@ impl Cluster {
             is_over: false,
             encryption: Encryption::of(plan, &clock),
             is_calm: false,
+            resets_noticed_at: Duration::ZERO,
             rng,
             now: Duration::ZERO,
             clock,

@@ -62,6 +62,8 @@ pub struct View {
     pub now: Duration,
     /// Whether all faults and their effects are over.
     pub is_calm: bool,
+    /// A follower may still wait on a connection that only its leader knows to be reset.
+    pub has_unnoticed_resets: bool,
     /// The topics that transactions write to.
     transactional: Vec<(TopicId, &'static str)>,
 }
@@ -83,6 +85,7 @@ impl View {
             connections: cluster.network.connection_count(),
             now: cluster.now,
             is_calm: cluster.is_calm,
+            has_unnoticed_resets: cluster.now < cluster.resets_noticed_at,
             transactional: transactions::topic_names().filter_map(with_id).collect(),
         }
     }

@@ -341,6 +341,20 @@ const BUGS: &[(&str, Guard)] = &[
         "a move wrote indexes for an empty segment, which has no file",
         Test("storage/tests/moving.rs", "a_move_leaves_no_index_for_a_segment_without_a_file"),
     ),
+    (
+        "a start after a kill replaced a segment by the unsynced copy of an interrupted compaction",
+        Test(
+            "storage/tests/compaction/restarts.rs",
+            "an_unsynced_copy_of_a_listed_segment_never_takes_its_place",
+        ),
+    ),
+    (
+        "a task waited for the disk when a compaction took its directory offline",
+        Test(
+            "storage/tests/sick_disks.rs",
+            "no_task_waits_for_a_disk_that_has_failed_in_a_compaction",
+        ),
+    ),
 ];
 
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.

@@ -203,12 +203,12 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
             log_limited!(warn, log.id(), partition = %log.id(), "not enough disk space to compact a log; trying again later");
         }
         Err(error) => {
-            if matches!(error, StorageError::Io { .. }) {
-                log.directory().fail(&error);
-            }
+            let why = error.to_string();
+            let directory = log.directory();
+            inner.blocking(move |_| directory.fail_if_broken(&error)).await;
             // A damaged log is compacted again when it has been repaired.
             if log.damaged_from().is_none() {
-                inner.give_up(&log, &error.to_string());
+                inner.give_up(&log, &why);
             }
         }
     }

@@ -416,11 +416,17 @@ impl Store {
                 let mark = move |_: &StoreInner| mark_closed(&directory, &logs, epoch);
                 closed = self.0.blocking(mark).await;
             }
-            if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &closed {
-                open.directory.fail(error);
-            }
             let directory = open.directory.clone();
-            self.0.blocking(move |_| _ = directory.close_table(None)).await;
+            let outcome = closed.clone();
+            let finish = move |_: &StoreInner| {
+                if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) =
+                    outcome
+                {
+                    directory.fail(error);
+                }
+                let _ = directory.close_table(None);
+            };
+            self.0.blocking(finish).await;
             open.directory.unlock();
             first_error = first_error.and(closed);
         }

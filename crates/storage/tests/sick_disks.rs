@@ -1,11 +1,12 @@
-//! The disk refuses writes in the background, where only a later sync can report that, and then works again.
+//! The disk fails in the background, for example in a write that only a later sync can report.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millrace_host::Host;
-use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::paced::{DiskCall, PacedDisk};
+use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::{BrokerEpoch, Offset};
 use millrace_storage::{Log, LogSettings, Store};
 
@@ -118,4 +119,36 @@ async fn closed_files_on_a_healthy_disk_are_synced_like_open_ones() {
     machine.sim.evict_closed_files();
     assert!(!machine.is_offline_after_a_checkpoint().await);
     Machine::start(&machine.sim.synced_copy(), 1).await.check_batches(3).await;
+}
+
+#[tokio::test]
+async fn no_task_waits_for_a_disk_that_has_failed_in_a_compaction() {
+    let sim = SimDisk::new(1);
+    let thread_of_tasks = std::thread::current().id();
+    let calls_of_tasks = Arc::new(Mutex::new(Vec::new()));
+    let noted = calls_of_tasks.clone();
+    let note = move |call| {
+        if std::thread::current().id() == thread_of_tasks && call != DiskCall::ReadCached {
+            noted.lock().unwrap().push(call);
+        }
+    };
+    let host = Host { disk: Arc::new(PacedDisk::new(sim.mount(), Arc::new(note))), ..real_host() };
+    let told = Arc::new(Told::default());
+    let mut options = options(Path::new("/data"), host, told.clone());
+    options.cleaner.backoff = Duration::from_millis(10);
+    let (store, _) = Store::open(options).await.unwrap();
+    let settings = LogSettings { segment_bytes: 200, retention_ms: -1, ..LogSettings::default() };
+    let log = store.create(partition(1, 0), &topic("t"), settings.clone()).await.unwrap();
+    (0..20).for_each(|_| _ = append(&log, Batch::default()));
+    log.make_durable().await.unwrap();
+    log.note_high_watermark(log.bounds().log_end);
+    sim.inject(DiskFault::permanent(DiskOperation::Sync, ".cleaned"));
+    log.reconfigure(LogSettings { compact: true, delete: false, ..settings });
+    let failed = async {
+        while told.offline.lock().unwrap().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), failed).await.unwrap();
+    assert_eq!(*calls_of_tasks.lock().unwrap(), []);
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::{Offset, PartitionId};
+use millrace_replication::Role;
 
 use super::{Invariant, View};
 use crate::workload::transactions::TIMEOUT;
@@ -21,7 +22,10 @@ impl Invariant for Check {
         for (broker, place, id, state) in view.transactional_replicas().filter(|_| view.is_calm) {
             let broker = broker.id;
             let first = state.last_stable;
+            let may_be_cut_off =
+                view.has_unnoticed_resets && matches!(state.role, Role::Follower(_));
             if first < state.high_watermark
+                && !may_be_cut_off
                 && *self.0.entry((broker, id, first)).or_insert(view.now) + LIMIT < view.now
             {
                 findings

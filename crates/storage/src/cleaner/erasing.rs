@@ -88,11 +88,10 @@ impl<'a> Erasing<'a> {
     async fn record_erasure(&self) -> Result<(), StorageError> {
         let number = self.tasks.iter().map(|task| task.rule.number).max().unwrap_or_default();
         self.log.make_durable().await?;
-        let log = self.log.clone();
-        let recording = self.store.blocking(move |_| {
+        let recording = self.log.with_disk(move |log| {
             log.rewrite_manifest(|state| state.facts.erasure = state.facts.erasure.max(number))
         });
-        recording.await.map_err(|error| self.log.handle_read_error(error))
+        recording.await
     }
 
     /// Erases from the next segment. Returns false if that was the last one before `end`.
@@ -169,12 +168,12 @@ impl<'a> Erasing<'a> {
             return Ok(());
         }
         let folder = self.log.folder();
-        let removing = self.store.blocking(move |_| {
+        let removing = self.log.with_disk(move |_| {
             let is_left =
                 |name: &&String| is_deleted_segment(name) || name.ends_with(CLEANED_SUFFIX);
             folder.list()?.iter().filter(is_left).try_for_each(|name| folder.remove(name))?;
             folder.sync()
         });
-        removing.await.map_err(|error| self.log.handle_read_error(error))
+        removing.await
     }
 }

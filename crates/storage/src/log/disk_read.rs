@@ -444,7 +444,17 @@ impl Log {
         locating.await
     }
 
-    /// Classifies the error of a read. Takes the directory offline if the disk itself failed.
+    /// Runs `work` where it may wait for the disk, and [handles](Log::handle_read_error) its error there too.
+    pub(crate) async fn with_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Log) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let log = self.arc();
+        let handled = move || work(&log).map_err(|error| log.handle_read_error(error));
+        self.context.host.tasks.blocking(handled).await
+    }
+
+    /// Classifies the error of a read. Takes the directory offline if the disk itself failed. May wait for the disk.
     pub(crate) fn handle_read_error(&self, error: StorageError) -> StorageError {
         if !matches!(error, StorageError::Io { .. }) {
             return error;

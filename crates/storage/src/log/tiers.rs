@@ -109,8 +109,7 @@ impl Log {
             (SegmentSearch::new(&state, from), bytes)
         };
         let written = search.segment.size;
-        let found = self.context.host.tasks.blocking(move || search.run()).await;
-        let found = found.map_err(|error| self.handle_read_error(error))?;
+        let found = self.with_disk(move |_| search.run()).await?;
         Ok(bytes.saturating_sub(found.batch.map_or(written, |(position, _)| position)))
     }
 
@@ -151,13 +150,12 @@ impl Log {
             let extents = Vec::from_iter(state.segments[..=state.floor(end)].iter().map(written));
             (extents, state.generation, state.identity(self.id))
         };
-        let log = self.arc();
-        let replay = move || snapshot_at(&log, &identity, &extents, end);
-        let replayed = self.context.host.tasks.blocking(replay).await;
-        if self.state().generation != generation {
-            return Err(ReadError::Changed);
-        }
-        Ok(replayed.map_err(|error| self.handle_read_error(error))?)
+        let replay = move |log: &Log| {
+            let replayed = snapshot_at(log, &identity, &extents, end);
+            // An error means nothing if the log has changed meanwhile.
+            (log.state().generation == generation).then_some(replayed).transpose()
+        };
+        self.with_disk(replay).await?.ok_or(ReadError::Changed)
     }
 
     /// Closes the active segment, unless it is empty or the log is being changed.

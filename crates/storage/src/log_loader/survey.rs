@@ -239,10 +239,12 @@ impl LogLoader<'_> {
             Err(error) if error.is_wrong_file() => false,
             read => read?.is_none() && found.size > 0 && found == entry.synced,
         };
-        if is_listed {
+        // A compaction that was interrupted before its edit may have written the same batches, and has not synced them.
+        let is_swapped = is_listed && !is_intact_as_listed(files, entry.synced)?;
+        if is_swapped {
             files.hold_unnamed(vec![(FileKind::Log, file.handle)]);
         }
-        Ok(is_listed)
+        Ok(is_swapped)
     }
 
     /// Whether an operator has put back batches between a segment with a file of `size` bytes and the `next` one.
@@ -413,4 +415,23 @@ pub(super) fn begins_with(
         Ok(last.is_some_and(|last| manifest::hash_of(&last) == batches.last_hash)
             && first.is_none_or(|first| first.crc == batches.first_checksum))
     })
+}
+
+/// Whether the file of a segment has exactly the `listed` batches, all with the right checksum.
+fn is_intact_as_listed(files: &SegmentFiles, listed: Prefix) -> Result<bool, StorageError> {
+    let read = |file: &dyn DiskFile| {
+        if file.len()? != listed.size {
+            return Ok(false);
+        }
+        let mut scanner = Scanner::whole(file, 0, listed.size);
+        let mut found = Prefix::empty(files.base);
+        while let Scanned::Batch(_, header) = scanner.next_verified()? {
+            found.add(&header);
+        }
+        Ok(found == listed)
+    };
+    match files.read_uncached(FileKind::Log, read) {
+        Err(error) if error.is_wrong_file() => Ok(false),
+        is_intact => is_intact,
+    }
 }

@@ -49,6 +49,32 @@ fn an_epoch_whose_batches_are_compacted_away_survives_a_crash() {
     });
 }
 
+/// A compaction that drops nothing from the first of its segments begins by writing a copy of that segment.
+#[test]
+fn an_unsynced_copy_of_a_listed_segment_never_takes_its_place() {
+    for seed in 0..8 {
+        simulate(async {
+            let sim = SimDisk::new(seed);
+            let machine = Machine::start(&sim, |_| {}).await.unwrap();
+            let mut model = Model::new();
+            machine.fill(&Random::from_seed(seed), 20, &mut model).await;
+            // A checkpoint lists the closed segments as synced.
+            pass(1_000).await;
+            let disk = sim.mount();
+            let path = Path::new("/data/t-0/00000000000000000000.log");
+            let content = read_file(&*disk, path, u64::MAX).unwrap();
+            let copy = disk.open(&path.with_extension("log.cleaned"), OpenMode::Create).unwrap();
+            copy.write_at(&[content.into()], 0).unwrap();
+            sim.kill();
+            let machine = Machine::start(&sim, |_| {}).await.unwrap();
+            assert_eq!(machine.files(".cleaned"), 0);
+            let after_power_cut = Machine::start(&sim.synced_copy(), |_| {}).await.unwrap();
+            assert_eq!(after_power_cut.log.damaged_from(), None, "seed {seed}");
+            assert_same(&after_power_cut.read().await.unwrap(), &model, &format!("seed {seed}"));
+        });
+    }
+}
+
 /// The closed segments of the log and its manifest, by name.
 fn closed_files(machine: &Machine) -> BTreeMap<String, Vec<u8>> {
     let disk = machine.sim.mount();
