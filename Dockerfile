@@ -4,7 +4,7 @@
 # `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
 # the binary is then static, and has no GSSAPI, and the image lacks the paths of Kafka's images.
 # `--build-arg MILLRACE_COMMIT=$(git rev-parse HEAD)` gives `millrace --version` its commit.
-ARG RUST=rust:1.95-slim-bookworm
+ARG RUST=rust:1.100-slim-bookworm
 ARG RUNTIME=minimal
 ARG BIN=source
 

@@ -35,7 +35,7 @@ jobs:
           - matrix
     # The tests install Debian packages, mount small file systems and enter namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -63,7 +63,7 @@ jobs:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: cargo build --locked --profile dist --package millrace-cli
@@ -79,7 +79,7 @@ jobs:
       matrix:
         part: [properties, repeat, seeds, quiet, endurance]
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -30,7 +30,7 @@ jobs:
       # The binary of the package and the image needs the libc with which it is built. That must not be newer than Debian 12's.
       - run: >-
           docker run --rm --volume "$PWD:/src" --workdir /src --env MILLRACE_COMMIT="$GITHUB_SHA"
-          rust:1.95-bookworm deploy/release dist ${{ matrix.part }}
+          rust:1.100-bookworm deploy/release dist ${{ matrix.part }}
       - run: sudo chown -R "$USER" dist target
       - if: matrix.part == 'deb'
         run: deploy/release --binary target/*/dist/millrace dist image

@@ -5,7 +5,7 @@
     tests/run image modules IMAGE [LANGUAGE...]   the modules of Testcontainers start it and carry a record
     tests/run image compose IMAGE FILE...         compose files start with it in place of Kafka's image
 
-`modules` needs kcat, Maven, Python, Go, Node 22 and Rust. `compose` runs its client in another
+`modules` needs kcat, Maven, Python, Go, Node 26 and Rust. `compose` runs its client in another
 container, with the properties of the file CLIENT_CONFIG if that variable is set.
 """
 import json, os, re, shutil, statistics, subprocess, sys, tempfile, time
@@ -22,7 +22,7 @@ REPLACED = re.compile(r"(apache/kafka(-native)?|confluentinc/cp-kafka|bitnami(le
 
 # For each folder of tests/deploy/testcontainers: how its program is built, and how it is run.
 MODULES = {
-    "java": ("mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath -Dmdep.outputFile=classpath",
+    "java": ("mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile=classpath",
              'java -XX:TieredStopAtLevel=1 -cp "$(cat classpath)" Start.java'),
     "python": ("python3 -m venv venv && venv/bin/pip install -q -r requirements.txt", "venv/bin/python start.py"),
     "go": ("CGO_ENABLED=0 go build -mod=mod -o start", "./start"),

@@ -25,7 +25,7 @@ A warm-up repeats the loads of a table until the compilers of all JVMs together 
 the table says whether they did. Other remarks name figures during which compilers or other programs took CPU.
 A workload that fails gets a remark too, leaves its brokers' logs in FOLDER, and makes the exit status 1.
 
-It needs an idle machine, Java 17, Maven for Kafka's jars, Go, openssl, and 25 GB of disk in TMPDIR.
+It needs an idle machine, Java 25, Maven for Kafka's jars, Go, openssl, and 25 GB of disk in TMPDIR.
 Kafka is the release of tests/compat/pom.xml, unless MILLRACE_TEST_KAFKA_JARS names the folder libs of another.
 """
 import beside_kafka, command_starts, groups, log_life, queues, security, transactions

@@ -109,7 +109,7 @@ def start_kafka(folder: Path, version: str, brokers: int) -> tuple[str, Callable
     jars = Path(CACHE, f"mirror-source-{version}")
     if not (jars / ".complete").exists():
         output_of("mvn", "-B", "-C", "-q", "-f", TOP + "/tests/mirrors/pom.xml", f"-Dkafka.version={version}", f"-DoutputDirectory={jars}",
-                  "-DincludeScope=runtime", "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies")
+                  "-DincludeScope=runtime", "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies")
         (jars / ".complete").touch()
     os.environ["MILLRACE_TEST_KAFKA_JARS"] = str(jars)
     cluster = Cluster("kafka", Shape(brokers), str(folder))

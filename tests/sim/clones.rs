@@ -19,7 +19,7 @@ use millrace_model::PartitionId;
 use millrace_objects::sim::Faults;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use self::clients::{fetch, produce};
 use self::watch::Watch;

@@ -15,7 +15,7 @@ use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Disk, Mutex};
 use millrace_metadata::Image;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::churn::{self, Ledger};

@@ -26,7 +26,7 @@ mod terminated;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::Cluster;
 use crate::plan::{self, Feature, Plan};

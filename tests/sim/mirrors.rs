@@ -18,7 +18,7 @@ use millrace_metadata::Image;
 use millrace_mirror::{Mirror, Process, Settings};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
 use self::checks::{GOES_ON, Ledger};

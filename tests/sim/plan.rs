@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The workload and the length of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use millrace_metadata::{Image, Partition};
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{LeaderEpoch, PartitionId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::clients::{Clients, ORDERS};
 use self::ledger::{GOES_ON, Ledger, ONE_WRITER, Stage};

@@ -84,10 +84,8 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
 pub fn probe() -> Vec<u64> {
     use std::hash::{BuildHasher, RandomState};
 
-    use rand::SeedableRng;
-
     let hashed = RandomState::new().hash_one(1u64);
-    let drawn = rand::Rng::random(&mut rand::rngs::StdRng::from_os_rng());
+    let drawn = millrace_host::Random::from_entropy().u64();
     let elapsed = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let elapsed = elapsed.map_or(0, |elapsed| elapsed.as_secs());
     vec![hashed, drawn, elapsed]

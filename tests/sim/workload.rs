@@ -22,7 +22,7 @@ use std::time::Duration;
 use millrace_client::{ClusterClient, NewTopic};
 use millrace_host::Host;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

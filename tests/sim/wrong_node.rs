@@ -17,7 +17,7 @@ use std::time::Duration;
 use millrace_host::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::clients::Clients;
 use self::damage::Vandal;

@@ -29,7 +29,7 @@ use millrace_client::{ClientError, ClusterClient, PartitionMetadata};
 use millrace_host::{Host, Mutex};
 use millrace_model::TopicId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use ledger::Ledger;
 pub use plan::{Plan, Topic};

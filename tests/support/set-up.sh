@@ -132,7 +132,7 @@ set_up_go() {
   has_go && return
   if has micromamba; then
     say "installing Go into $cache/go"
-    micromamba create -q -y -p "$cache/go" -c conda-forge 'go-nocgo>=1.26'
+    micromamba create -q -y -p "$cache/go" -c conda-forge 'go-nocgo>=1.27'
   elif can_install && apt-get update -qq; then
     offered=$(LC_ALL=C apt-cache policy golang-go | sed -n 's/^ *Candidate: \([0-9]\)/\1/p')
     dpkg --compare-versions "$offered" ge 2:1.21 && install_packages golang-go
@@ -174,12 +174,12 @@ set_up_stores() {
   fi
   [[ ! -x $cache/azurite/node_modules/.bin/azurite-blob ]] || return 0
   say "installing Azurite into $cache/azurite"
-  npm install --prefix "$cache/azurite" --silent --no-audit --no-fund --ignore-scripts azurite@3.35.0
+  npm install --prefix "$cache/azurite" --silent --no-audit --no-fund --ignore-scripts azurite@3.38.0
 }
 set_up_mqtt_js() {
   [[ ! -x $cache/mqtt-js/node_modules/.bin/mqtt ]] || return 0
   say "installing MQTT.js into $cache/mqtt-js"
-  npm install --prefix "$cache/mqtt-js" --silent --no-audit --no-fund --ignore-scripts mqtt@5.14.1
+  npm install --prefix "$cache/mqtt-js" --silent --no-audit --no-fund --ignore-scripts mqtt@5.18.1
 }
 set_up_serializers() {
   set_up_go || return
@@ -194,7 +194,7 @@ set_up_jars() { # FOLDER POM
   [[ ! -f $jars/.complete || $(<"$jars/.complete") != "$sum" ]] || return 0
   say "installing the jars of $pom into $jars"
   rm -rf "$jars"
-  mvn -B -C -U -q -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
+  mvn -B -C -U -q -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
     -DincludeScope=runtime -DoutputDirectory="$(realpath -m "$jars")" </dev/null && echo "$sum" >"$jars/.complete"
 }
 # Kafka 2.1.1 runs on Java 8, which Debian lacks.
@@ -214,7 +214,7 @@ set_up() {
   has cargo || fail "cargo is missing: install a Rust toolchain (rustup.rs)"
   set_up_packages
   if any_wanted "${with_clients[@]}" matrix; then
-    set_up_go || give_up "install Go 1.21 or newer from go.dev/dl" "${with_clients[@]}" matrix
+    set_up_go || give_up "install Go 1.27 from go.dev/dl" "${with_clients[@]}" matrix
   fi
   has cargo || close
   if wanted deploy; then set_up_prometheus || give_up "install prometheus and promtool" deploy; fi

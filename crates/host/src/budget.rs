@@ -279,7 +279,7 @@ impl Reservation {
         for (taken, level) in self.budget.levels().enumerate() {
             let limit = level.limit();
             let take = |used: usize| used.checked_add(more).filter(|after| *after <= limit);
-            let Ok(before) = level.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+            let Ok(before) = level.used.try_update(Ordering::Relaxed, Ordering::Relaxed, take)
             else {
                 self.budget.give_back(more, taken);
                 return false;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millrace_model::Uuid;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::rngs::{StdRng, SysRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use crate::Mutex;
 
@@ -14,8 +14,13 @@ pub struct Random(Arc<Mutex<StdRng>>);
 
 impl Random {
     /// An unpredictable sequence.
+    ///
+    /// # Panics
+    /// If the operating system gives no random numbers.
     pub fn from_entropy() -> Random {
-        Random(Arc::new(Mutex::new(StdRng::from_os_rng())))
+        let rng =
+            StdRng::try_from_rng(&mut SysRng).expect("the operating system has random numbers");
+        Random(Arc::new(Mutex::new(rng)))
     }
 
     /// The sequence of this seed, the same at every run.

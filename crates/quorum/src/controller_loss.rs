@@ -38,7 +38,7 @@ impl Outage {
         let limit = peers.times.slow_probe_timeout();
         let hellos = hello::ask_all(peers, outage.silent.iter().copied(), limit).await;
         let own = (peers.me, log.is_empty() || member.standing.has_lost_metadata());
-        let own = Some(own).filter(|_| peers.voters.borrow().contains_key(&peers.me.node));
+        let own = peers.voters.borrow().contains_key(&peers.me.node).then_some(own);
         let others = hellos.iter().map(|hello| (hello.id, hello.empty || hello.is_behind));
         for (id, lacks_metadata) in others.chain(own) {
             // A node of another number has not lost a disk: it became a voter while this node was away.

@@ -74,7 +74,7 @@ fn controllers(member: &Member, membership: &StoredMembership) -> Vec<PeerChanne
 
 /// Channels to a few observers, chosen at random.
 fn observers(member: &Member, membership: &StoredMembership) -> Vec<PeerChannel> {
-    let nodes = membership.membership().learner_ids().map(|id| id.node);
+    let nodes = membership.membership().non_write_voter_ids().map(|id| id.node);
     let mut nodes = Vec::from_iter(nodes.filter(|node| *node != member.peers.me.node));
     while nodes.len() > OBSERVERS_ASKED {
         let dropped = member.host.random.range(0..nodes.len() as u64);

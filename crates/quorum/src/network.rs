@@ -15,7 +15,7 @@ use millrace_rpc::{ChannelPurpose, PeerChannel};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -117,7 +117,7 @@ impl PeerClient {
             to: Some(wire::encode_id(&self.target)),
             vote: Some(wire::encode_vote(&request.vote)),
             last: request.last_log_id.as_ref().map(wire::encode_log_id),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             pre_vote,
             voter_count: self.peers.voter_count.get().encode(),
             known_membership: None,
@@ -154,7 +154,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
         if self.peers.liveness.is_stepping_aside() {
             return Err(failed(&Status::unavailable("this leader steps aside")));
         }
@@ -186,7 +186,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             Some(Outcome::Success(_)) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
                 self.note_acknowledged(term, last);
-                Ok(AppendEntriesResponse::Success)
+                Ok(Ok(last))
             }
             Some(Outcome::Conflict(_)) => {
                 if acknowledged >= rpc.prev_log_id {
@@ -199,11 +199,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                          its disk"
                     );
                 }
-                Ok(AppendEntriesResponse::Conflict)
+                // An append from the beginning of the log cannot conflict.
+                let log_id = rpc.prev_log_id.ok_or_else(|| failed(&wire::Malformed("conflict")))?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
             Some(Outcome::Higher(vote)) => {
                 let vote = wire::decode_vote(&vote).map_err(|e| failed(&e))?;
-                Ok(AppendEntriesResponse::HigherVote(vote))
+                Ok(Err(AppendError::HigherVote(vote)))
             }
             None => Err(failed(&wire::Malformed("append reply"))),
         }

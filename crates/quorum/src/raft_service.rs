@@ -9,7 +9,7 @@ use millrace_rpc::proto::raft::append_reply::Outcome;
 use millrace_rpc::proto::raft::raft_server::Raft as Service;
 use millrace_rpc::tonic::{Request, Response, Status, Streaming, async_trait};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 use crate::log::LogStore;
@@ -189,7 +189,7 @@ impl Service for RaftService {
         let committed = rpc.leader_commit.filter(|id| id.leader_id.term == vote.leader_id().term);
         self.member.peers.liveness.back_leases();
         let outcome = match self.member.raft.append_entries(rpc).await.map_err(stopped)? {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+            Ok(_) => {
                 self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
                 let matched = sent.last().copied();
                 if committed.is_some() && matched >= committed.max(acknowledged) {
@@ -197,14 +197,14 @@ impl Service for RaftService {
                 }
                 Outcome::Success(true)
             }
-            AppendEntriesResponse::Conflict => {
+            Err(AppendError::Conflict { .. }) => {
                 if acknowledged.is_some() && acknowledged >= previous {
                     self.note_lost_entries(previous);
                 }
                 self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
                 Outcome::Conflict(true)
             }
-            AppendEntriesResponse::HigherVote(vote) => Outcome::Higher(wire::encode_vote(&vote)),
+            Err(AppendError::HigherVote(vote)) => Outcome::Higher(wire::encode_vote(&vote)),
         };
         Ok(Response::new(raft::AppendReply { outcome: Some(outcome) }))
     }
@@ -216,10 +216,15 @@ impl Service for RaftService {
         let request = request.into_inner();
         self.check_target(request.to.as_ref())?;
         self.check_voter_count(request.voter_count.as_ref())?;
+        let wanted = wire::decode_some_vote(request.vote.as_ref())?;
+        let own_vote = || self.log.vote().unwrap_or_else(|| self.member.status.borrow().vote);
+        // A successor stands in the term after that of the leader which has chosen it, and a term has one leader.
+        let is_predecessor = |vote: &Vote| vote.leader_id().term + 1 == wanted.leader_id().term;
+        let predecessor = request.leadership_transfer.then(own_vote).filter(is_predecessor);
         let rpc = VoteRequest::<TypeConfig> {
-            vote: wire::decode_some_vote(request.vote.as_ref())?,
+            vote: wanted,
             last_log_id: request.last.as_ref().map(wire::decode_log_id),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer_from: predecessor,
         };
         let caller = rpc.vote.leader_id().voted_for;
         self.check_not_replaced(caller)?;
@@ -231,8 +236,7 @@ impl Service for RaftService {
             self.member.raft.pre_vote(rpc).await
         } else if !self.may_elect(&rpc).await {
             // The candidate still learns of a higher term.
-            let vote = self.log.vote().unwrap_or_else(|| self.member.status.borrow().vote);
-            Ok(VoteResponse::new(vote, self.log.last(), false))
+            Ok(VoteResponse::new(own_vote(), self.log.last(), false))
         } else if request.pre_vote {
             elections::recheck_leader(&self.member).await;
             self.member.raft.pre_vote(rpc).await

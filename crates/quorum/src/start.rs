@@ -23,7 +23,7 @@ use crate::types::RaftId;
 use crate::{
     Quorum, QuorumInner, Raft, checkpoint_trigger, controller_loss, controller_registration,
     counter_rounds, describe, discovery, membership, own_voter, quorum_status, runs_watch, survey,
-    tick_control,
+    timers,
 };
 
 /// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
@@ -52,7 +52,7 @@ impl Quorum {
 /// wait for a vote, which the voter must sync first.
 ///
 /// openraft waits for a heartbeat's answer as long as its heartbeat interval. So it gets the timeout as
-/// its interval, and `tick_control` sends the heartbeats more often.
+/// its interval, and `timers` sends the heartbeats more often.
 fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumError> {
     let QuorumOptions { times, timing, .. } = options;
     let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
@@ -63,7 +63,8 @@ fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumErr
         election_timeout_max: ms(times.lease()),
         // On a busy machine this would stop the heartbeats of a leader whose followers answer late.
         quorum_loss_probe_interval: None,
-        // `survey` turns this on.
+        // `timers` sends the heartbeats, and turns elections on.
+        enable_tick: false,
         enable_elect: false,
         // A member whose disk went back gets its entries again. `standing` keeps elections safe meanwhile.
         allow_log_reversion: Some(true),
@@ -76,7 +77,7 @@ fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumErr
         replication_lag_threshold: 2 * timing.entries_per_checkpoint,
         state_machine_channel_size: Some(MAX_WAITING_APPLIES),
         install_snapshot_timeout: 60_000,
-        backoff: "20ms 50ms 100ms ..250ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ..250ms".to_owned()),
         ..Config::default()
     };
     config.validate().map_err(|error| QuorumError::Options(error.to_string()))
@@ -159,11 +160,8 @@ fn spawn_tasks(inner: &Arc<QuorumInner>, log: LogStore) {
         let timeout = member.options.timing.observer_timeout;
         member.spawn("own voter", own_voter::run(weak.clone(), member.clone()));
         member.spawn("silent observers", membership::forget_silent_observers(weak, timeout));
-        member.spawn("quorum heartbeats", tick_control::run(member.clone()));
+        member.spawn("quorum heartbeats", timers::run(member.clone()));
         member.host.control.spawn(counter_rounds::run(member.clone()));
-    } else {
-        // Only a node that can become the leader needs openraft's timer.
-        member.raft.runtime_config().tick(false);
     }
     if let Some(registration) = member.options.registration.clone().filter(|_| is_controller) {
         let task = controller_registration::keep_registered(Arc::downgrade(inner), registration);

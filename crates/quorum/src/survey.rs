@@ -67,8 +67,6 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
             member.standing.note_caught_up(Some(crate::types::log_id(status.term, u64::MAX)));
         }
         let stage = stages.borrow_and_update().clone();
-        // Until then only `elections` makes this node a candidate, and asks `standing` first.
-        member.raft.runtime_config().elect(stage == Stage::Trusted);
         let is_recorded = record(&member, &stage, &mut repair).await;
         if is_recorded && stage == Stage::Outdated {
             // An error says that openraft has stopped already.

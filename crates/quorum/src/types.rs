@@ -71,11 +71,11 @@ pub(crate) type Term = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<Term>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, RaftId, NodeAddress>;
+pub(crate) type Payload = openraft::EntryPayload<Proposal, Membership>;
 pub(crate) type Membership = openraft::Membership<RaftId, NodeAddress>;
-pub(crate) type StoredMembership = openraft::StoredMembership<Term, RaftId, NodeAddress>;
-pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<Term, RaftId, NodeAddress>;
-pub(crate) type Snapshot = openraft::storage::Snapshot<Term, RaftId, NodeAddress, Bytes>;
+pub(crate) type StoredMembership = openraft::StoredMembership<Term, Membership>;
+pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<Term, Membership>;
+pub(crate) type Snapshot = openraft::storage::Snapshot<Term, Membership, Bytes>;
 
 /// A log id of a term and an index.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {

@@ -223,16 +223,21 @@ pub fn replica_table(content: &[u8]) -> Result<TableInfo, String> {
 
 /// The entries of an `.index` file.
 pub fn offset_entries(content: &[u8]) -> Vec<OffsetEntry> {
-    content.chunks_exact(OFFSET_ENTRY_BYTES).map(OffsetEntry::decode).collect()
+    content
+        .as_chunks::<OFFSET_ENTRY_BYTES>()
+        .0
+        .iter()
+        .map(|entry| OffsetEntry::decode(entry))
+        .collect()
 }
 
 /// The entries of a `.timeindex` file.
 pub fn time_entries(content: &[u8]) -> Vec<TimeEntry> {
-    content.chunks_exact(TIME_ENTRY_BYTES).map(TimeEntry::decode).collect()
+    content.as_chunks::<TIME_ENTRY_BYTES>().0.iter().map(|entry| TimeEntry::decode(entry)).collect()
 }
 
 /// The entries of a `.txnindex` file, each with its version.
 pub fn aborted_transactions(content: &[u8]) -> impl Iterator<Item = (i16, AbortedTransaction)> {
-    let entries = content.chunks_exact(txn_index::ENTRY_BYTES);
+    let entries = content.as_chunks::<{ txn_index::ENTRY_BYTES }>().0.iter();
     entries.map(|entry| (i16::from_be_bytes([entry[0], entry[1]]), txn_index::decode(entry)))
 }

@@ -205,7 +205,7 @@ impl Stray {
             self.label.as_ref()?.reason,
             Cut | Doubtful | Repaired | Torn | Unerased | Unmarked
         );
-        Some(PartitionId { topic: self.topic_id?, index: self.index }).filter(|_| is_cut)
+        is_cut.then_some(PartitionId { topic: self.topic_id?, index: self.index })
     }
 
     /// Whether a repair has given these records up, and it is not known yet that the leader has them.

@@ -39,7 +39,7 @@ fn encode(summary: TimeSummary, id: PartitionId, base: Offset) -> Bytes {
 }
 
 fn decode(content: &[u8], id: PartitionId, base: Offset) -> Option<TimeSummary> {
-    let mut fields = Some(content).filter(|_| content.len() as u64 == FILE_BYTES)?;
+    let mut fields = (content.len() as u64 == FILE_BYTES).then_some(content)?;
     let count = fields.get_u64();
     let checksum = fields.get_u32();
     let last = (count > 0).then(|| TimeEntry::decode(fields));
@@ -84,8 +84,7 @@ pub(crate) fn read_entries(
     let read = |file: &dyn DiskFile| {
         let mut bytes = vec![0; file.len()?.min(count * TimeEntry::BYTES) as usize];
         let read = file.read_at(&mut bytes, 0)?;
-        let entries = bytes[..read].chunks_exact(TimeEntry::BYTES as usize);
-        Ok(entries.map(TimeEntry::decode).collect())
+        Ok(crate::inspect::time_entries(&bytes[..read]))
     };
     Ok(files.read_uncached(FileKind::TimeIndex, read).if_exists()?.unwrap_or_default())
 }

@@ -121,7 +121,12 @@ impl TxnIndex {
             owners.into_iter().any(|owner| checksum(owner, &entries, size, first_open) == found);
         Ok(is_valid.then(|| TxnIndex {
             unread_bytes: 0,
-            aborted: entries.chunks_exact(ENTRY_BYTES).map(decode).collect(),
+            aborted: entries
+                .as_chunks::<ENTRY_BYTES>()
+                .0
+                .iter()
+                .map(|entry| decode(entry))
+                .collect(),
             first_open,
             is_used: true,
             written: entries.len() / ENTRY_BYTES,

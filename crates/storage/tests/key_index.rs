@@ -281,7 +281,7 @@ impl Machine {
         let record = |_| {
             let filler = random.range(0..256) as u8;
             let value = vec![filler; random.range(1..value_bytes) as usize];
-            (random.range(0..KEYS), Some(value).filter(|_| random.range(0..8) > 0))
+            (random.range(0..KEYS), (random.range(0..8) > 0).then_some(value))
         };
         let records = Vec::from_iter((0..random.range(1..5)).map(record));
         let producer = [None, None, Some(2), Some(4)][random.range(0..4) as usize];

@@ -197,7 +197,7 @@ fn the_large_time_index_of_an_older_release_is_believed_but_for_one_wrong_entry(
             }
             let mut files = save(machine, FOLDER);
             files.retain(|(path, _)| path.ends_with("00.timeindex"));
-            let entry = files[0].1.chunks_exact_mut(12).find(|entry| entry[11] == 8);
+            let entry = files[0].1.as_chunks_mut::<12>().0.iter_mut().find(|entry| entry[11] == 8);
             entry.unwrap()[11] = BATCHES as u8;
             put_back(machine, &files, "");
         };

@@ -32,3 +32,6 @@ pub use wire::Wire;
 
 /// `node.id` of a broker.
 pub type NodeId = i32;
+
+// Cargo.toml names these libraries only for their features.
+use {regex_syntax as _, serde as _, tokio as _};

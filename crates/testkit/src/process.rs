@@ -193,7 +193,7 @@ fn end_of(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
     let mut killed = false;
     loop {
         match child.try_wait() {
-            Ok(Some(status)) => return Some(status).filter(|_| !killed),
+            Ok(Some(status)) => return (!killed).then_some(status),
             _ if killed && began.elapsed() > limit + REMAINS => return None,
             _ if !killed && began.elapsed() > limit => {
                 killed = true;

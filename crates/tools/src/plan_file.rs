@@ -20,7 +20,7 @@ use crate::text_file;
 pub type Plan = BTreeMap<TopicPartition, Offset>;
 
 /// What may stand between two cells.
-const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
+const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// What a header may call the column of the partition.
 const PARTITION_NAMES: [&str; 2] = ["partition", "partitionid"];

@@ -36,7 +36,7 @@ def install(**packages: str) -> None:
 
 def jars(profile: str) -> str:
     """Gets the jars of a profile of pom.xml, and returns their class path."""
-    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath"
+    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath"
     listed = Path("classpath").absolute()
     Program("maven", "mvn", "-B", "-C", "-f", SOURCES / "pom.xml", "-P", profile, goal, f"-Dmdep.outputFile={listed}").finish()
     return listed.read_text()

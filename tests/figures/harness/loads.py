@@ -60,7 +60,7 @@ def go_program(name: str) -> str:
     folder = os.environ.get("MILLRACE_TEST_CACHE", os.path.expanduser("~/.cache/millrace-tests"))
     go = shutil.which("go", path=f"{folder}/go/bin:{os.environ['PATH']}")
     if not go:
-        raise SystemExit(f"{name} needs Go 1.21 or newer: install it from go.dev/dl and run again")
+        raise SystemExit(f"{name} needs Go 1.27: install it from go.dev/dl and run again")
     program = f"{folder}/{name.replace('_', '-')}"
     output_of("env", "CGO_ENABLED=0", go, "-C", f"{TOP}/tests/figures/{name}", "build", "-buildvcs=false", "-o", program, seconds=900)
     return program

@@ -8,7 +8,7 @@ use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, F
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::oneshot;
 
 use super::invariant::NOT_HIDDEN;

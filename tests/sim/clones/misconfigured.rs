@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_model::Offset;
 use millrace_model::special_timestamps::EARLIEST;
-use rand::Rng;
+use rand::RngExt;
 
 use super::invariant::{GOES_ON, NOTHING_EXPIRES, RETENTION_WORKS, STORE_UNCHANGED};
 use super::{Run, Side, partition_in};

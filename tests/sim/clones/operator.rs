@@ -6,7 +6,7 @@ use millrace_client::ClientError;
 use millrace_protocol::messages::manage_store_request::{ManageStoreRequest, WantedSetting};
 use millrace_protocol::messages::manage_store_response::ManageStoreResponse;
 use millrace_protocol::store_steps::StoreStep;
-use rand::Rng;
+use rand::RngExt;
 
 use super::clients::connect;
 use super::{Run, Side};

@@ -4,7 +4,7 @@
 //! start. One disk at a time, and only while the others have everything: what a majority has lost
 //! cannot be repaired.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, seconds};

@@ -1,6 +1,6 @@
 //! A broker's wall clock jumps, and its clocks run fast or slow.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, running, seconds};

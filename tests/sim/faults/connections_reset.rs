@@ -1,7 +1,7 @@
 //! Something between two machines resets their connections; one side may not hear of it.
 
 use millrace_rpc::SILENCE_LIMIT;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, two_machines};

@@ -1,6 +1,6 @@
 //! The power fails between two writes of a group, or between a write and its sync.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, running};

@@ -2,7 +2,7 @@
 //! cannot start with it.
 
 use millrace_host::disk::sim::{DiskFault, DiskOperation};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::Struck;

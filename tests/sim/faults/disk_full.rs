@@ -1,6 +1,6 @@
 //! A broker's disk is full for a while.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, running, seconds};

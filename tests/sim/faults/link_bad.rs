@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_host::network::sim::LinkProperties;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, seconds, two_machines};

@@ -1,6 +1,6 @@
 //! Nothing gets from one machine to another; the way back may stay open.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, seconds, two_machines};

@@ -1,7 +1,7 @@
 //! One broker is cut off from all others, and perhaps from some clients: both ways, or so that it
 //! only hears or is only heard.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, running, seconds};

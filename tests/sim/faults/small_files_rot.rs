@@ -5,7 +5,7 @@
 
 use millrace_host::disk::sim::SimDisk;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Struck, seconds};
 use crate::cluster::Cluster;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_objects::ObjectError;
 use millrace_objects::sim::Faults;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, seconds};

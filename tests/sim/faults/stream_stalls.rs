@@ -1,6 +1,6 @@
 //! One kind of traffic from a broker to one or both others is held up; its sessions go on.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Struck, running, seconds};

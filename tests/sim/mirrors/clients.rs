@@ -9,7 +9,7 @@ use millrace_client::{
 };
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, Offset};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{ANSWER, Run};
 use crate::churn::batches;

@@ -10,7 +10,7 @@ use millrace_mirror::Mirror;
 use millrace_mirror::commands::{self, Cut, Order};
 use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{BrokerId, Offset, PartitionId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::checks::{GOES_ON, LOSES_NOTHING, MOVING, NO_SKIP, ONE_HISTORY, ONE_RECORD, STAYING};
 use super::clients::{At, PARTITIONS, Records, TOPIC};

@@ -7,7 +7,7 @@ use millrace_client::NewTopic;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_model::ErrorCode;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -10,7 +10,7 @@ use millrace_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use millrace_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Client, Stage, millis};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_client::{ClientError, Consumer, ConsumerOptions, ConsumerRecord, StartPosition};
 use millrace_testkit::history::{Mark, Placed};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Client, Stage, Topic, millis};
 use crate::trace::event;

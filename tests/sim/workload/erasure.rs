@@ -20,7 +20,7 @@ use millrace_host::{Host, Mutex};
 use millrace_model::{BrokerId, ErrorCode};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 pub use self::ledger::{Ledger, Outcome};

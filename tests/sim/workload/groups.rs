@@ -9,7 +9,7 @@ use millrace_client::{
     ClientError, ClusterClient, ConsumerOptions, ConsumerRecord, GroupConsumer, StartPosition,
     TopicPartition,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Client, Stage, millis};

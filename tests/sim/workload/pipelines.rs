@@ -25,7 +25,7 @@ use millrace_protocol::messages::produce_request::{
 };
 use millrace_protocol::messages::produce_response::ProduceResponse;
 use millrace_testkit::history::{Mark, Placed};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 

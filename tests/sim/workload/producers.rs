@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::{Acks, Compression, Producer, ProducerOptions, ProducerRecord};
 use millrace_testkit::history::{Mark, Placed};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Client, Stage, Topic, dormancy, millis};

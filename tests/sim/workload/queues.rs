@@ -24,7 +24,7 @@ use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 use millrace_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponsePartition;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::transactions;

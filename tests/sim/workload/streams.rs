@@ -15,7 +15,7 @@ use millrace_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, TaskIds, TopicInfo, Topology,
 };
 use millrace_protocol::messages::streams_group_heartbeat_response as response;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Client, Stage, millis};

@@ -16,7 +16,7 @@ use millrace_model::ErrorCode;
 use millrace_protocol::hash::partition_for_group;
 use millrace_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;

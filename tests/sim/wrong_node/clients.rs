@@ -22,7 +22,7 @@ use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IteratorRandom, SliceRandom};
 use tokio::sync::oneshot;
 

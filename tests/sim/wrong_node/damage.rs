@@ -11,7 +11,7 @@ use millrace_host::disk::{OpenMode, read_file};
 use millrace_protocol::batch;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::plan::{Plan, one_of};
 use crate::trace::event;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_metadata::Image;
-use rand::Rng;
+use rand::RngExt;
 
 use super::damage::Harm;
 use super::invariant::{HEALS, HEALTHY_RUN};

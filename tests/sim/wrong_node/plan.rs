@@ -1,6 +1,6 @@
 //! What a seed draws before its run begins.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -84,7 +84,7 @@ impl Plan {
         let all =
             [Change::Older, Change::CopiedOver, Change::Missing, Change::Cut, Change::Flipped];
         let kinds = one_of(rng, &[1, 1, 2, all.len()]);
-        let changes = all.choose_multiple(rng, kinds).copied().collect();
+        let changes = all.sample(rng, kinds).copied().collect();
         let mut topics = vec![
             Topic { name: "plain", kind: Kind::Plain },
             Topic { name: "trimmed", kind: Kind::Trimmed },

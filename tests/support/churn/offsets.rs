@@ -9,7 +9,7 @@ use millrace_client::{ClientError, ClusterClient};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{BACKOFF, Churn, Plan};
 

@@ -8,7 +8,7 @@ use millrace_model::{ErrorCode, TopicId};
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::batches::{self, Record};
@@ -136,7 +136,7 @@ impl Producer {
         };
         let length = match self.topic.equal_batches {
             Some(_) => Some(20),
-            None => Some(rng.random_range(0..80)).filter(|_| rng.random_ratio(9, 10)),
+            None => rng.random_ratio(9, 10).then(|| rng.random_range(0..80)),
         };
         let value = length.map(|length| vec![serial as u8; length]);
         Record { key: Some(key.to_be_bytes().to_vec()), value, serial: Some(serial) }

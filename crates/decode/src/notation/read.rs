@@ -82,7 +82,7 @@ pub fn decimal(text: &str, scale: Option<i64>) -> Option<Decimal> {
     let zeros = "0".repeat(u8::try_from(scale.abs_diff(own)).ok()?.into());
     let padded = [&zeros[..], whole, fraction, if scale > own { &zeros[..] } else { "" }].concat();
     let written = padded.strip_suffix(if scale < own { &zeros[..] } else { "" })?;
-    let written = Some(written.trim_start_matches('0')).filter(|_| !whole.is_empty())?;
+    let written = (!whole.is_empty()).then(|| written.trim_start_matches('0'))?;
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let mut bytes = [0; MAX_DECIMAL_BYTES + 1];
     for char in written.chars() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_model::Timestamp;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};

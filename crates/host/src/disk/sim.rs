@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
 use crate::Mutex;

@@ -22,11 +22,11 @@ pub(super) fn read(variable: &dyn Fn(&str) -> Option<String>) -> Matcher {
         values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
     };
     let direct = match value("NO_PROXY").trim() {
-        "*" => return Matcher::builder().build(),
+        "*" => return Matcher::builder().build_lossy(),
         "" => THIS_MACHINE.to_owned(),
         named => format!("{named},{THIS_MACHINE}"),
     };
-    Matcher::builder().https(value("HTTPS_PROXY")).no(direct).build()
+    Matcher::builder().https(value("HTTPS_PROXY")).no(direct).build_lossy()
 }
 
 /// A stream to the server of `url`. The error names the proxy, without its password.

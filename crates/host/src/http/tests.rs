@@ -166,7 +166,7 @@ async fn a_proxy_gets_its_login_and_carries_tls() {
     let (mut client, server) = play(Some(node("")), vec![vec![YES]]).await;
     let mut listener = host().network.listen("127.0.0.1", 0).await.unwrap();
     let url = format!("http://app:pencil@{}", listener.local_address().unwrap());
-    client.proxies = Some(Arc::new(Matcher::builder().https(url).build()));
+    client.proxies = Some(Arc::new(Matcher::builder().https(url).build_lossy()));
     let port = client.url.port_u16().unwrap();
     let proxy = tokio::spawn(async move {
         let mut refused = listener.accept().await.unwrap();

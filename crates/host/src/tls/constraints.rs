@@ -49,7 +49,7 @@ fn judge(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> 
 fn subtrees(extension: &[u8]) -> Option<[Vec<GeneralName<'_>>; 2]> {
     let mut lists = [Vec::new(), Vec::new()];
     for list in fields(extension)? {
-        let Tag(index) = Some(list.tag()).filter(|_| list.class() == Class::ContextSpecific)?;
+        let Tag(index) = (list.class() == Class::ContextSpecific).then(|| list.tag())?;
         for subtree in elements(list.data)? {
             let [base] = <[_; 1]>::try_from(elements(subtree.data)?).ok()?;
             let base = GeneralName::try_from(base).ok().filter(is_valid)?;

@@ -84,7 +84,7 @@ impl Replica {
                 }
                 if is_newer && let Some(end) = inner.core.committed_epoch_start() {
                     // Below the log start the epochs may be forgotten already.
-                    let last = Some(end.plus(-1)).filter(|_| end > inner.core.bounds().log_start);
+                    let last = (end > inner.core.bounds().log_start).then(|| end.plus(-1));
                     let last_epoch = last.map_or(LeaderEpoch::NONE, |at| self.log().epoch_at(at));
                     return Some(Inheritance { end, last_epoch });
                 }

@@ -125,5 +125,5 @@ fn read_window(file: &dyn DiskFile, written: u64, position: u64) -> io::Result<V
     let (first, _) = index::floor(file, written, is_before)?;
     let mut bytes = vec![0; ((written - first).min(WINDOW_ENTRIES) * OffsetEntry::BYTES) as usize];
     let read = file.read_at(&mut bytes, first * OffsetEntry::BYTES)?;
-    Ok(bytes[..read].chunks_exact(OffsetEntry::BYTES as usize).map(OffsetEntry::decode).collect())
+    Ok(crate::inspect::offset_entries(&bytes[..read]))
 }

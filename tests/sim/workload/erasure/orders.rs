@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_client::{ClientError, ClusterClient};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;

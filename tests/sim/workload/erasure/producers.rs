@@ -9,7 +9,7 @@ use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

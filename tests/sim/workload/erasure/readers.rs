@@ -7,7 +7,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::batch::{ControlType, batches, check_crc};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::PartitionData;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::ledger::{Asked, Ledger, Outcome};

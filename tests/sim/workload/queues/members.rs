@@ -6,7 +6,7 @@ use millrace_client::ClientError;
 use millrace_protocol::batch::batches;
 use millrace_protocol::messages::share_fetch_response::PartitionData;
 use millrace_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_objects::sim::Faults;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::plan::{self, Feature};
 

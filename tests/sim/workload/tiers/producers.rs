@@ -8,7 +8,7 @@ use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use millrace_client::ClientError;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::PartitionData;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -42,7 +42,7 @@ pub async fn run(client: TierClient) {
     while client.goes_on() {
         client.pause(&mut rng, 10..150).await;
         let count = rng.random_range(1..3);
-        let topics = Vec::from_iter(client.tiers.plan.topics.choose_multiple(&mut rng, count));
+        let topics = Vec::from_iter(client.tiers.plan.topics.sample(&mut rng, count));
         let mut positions = Vec::new();
         for topic in topics {
             let Ok(route) = client.route(topic).await else { continue };

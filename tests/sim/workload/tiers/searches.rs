@@ -9,7 +9,7 @@ use millrace_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use millrace_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 

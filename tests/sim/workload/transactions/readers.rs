@@ -12,7 +12,7 @@ use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestTopic,
 };
 use millrace_protocol::messages::offset_fetch_response::OffsetFetchResponse;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 

@@ -12,7 +12,7 @@ use millrace_protocol::messages::end_txn_request::EndTxnRequest;
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use millrace_testkit::batch::{at, seal};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{ANSWER, Leader, Run, Unsent};
 use crate::book::transactions::Commit;

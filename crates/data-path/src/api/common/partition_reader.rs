@@ -233,6 +233,7 @@ impl PartitionReader<'_> {
     /// A result without records, if the segment left the log in between, or if other readers took
     /// the memory. A new plan finds the segment's successor, a smaller size, or the client's error.
     /// Also if the first batch is larger than planned. The next attempt reserves its `large_batch_bytes`.
+    #[expect(clippy::result_large_err, reason = "the other variant has the same size")]
     async fn try_read(
         &self,
         request: &PartitionRequest<'_>,

@@ -45,7 +45,7 @@ impl HeldFiles {
     /// answers whose clients stall.
     pub fn admits(&self, bytes: usize) -> bool {
         let count_down = |left: usize| (left > 0).then(|| left.saturating_sub(bytes));
-        let is_copied = self.copied_first.fetch_update(Relaxed, Relaxed, count_down).is_ok();
+        let is_copied = self.copied_first.try_update(Relaxed, Relaxed, count_down).is_ok();
         !is_copied && self.budget.used() < self.budget.free()
     }
 

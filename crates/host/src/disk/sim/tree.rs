@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 
 use millrace_model::set_of;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::disk::DirectoryEntry;
 

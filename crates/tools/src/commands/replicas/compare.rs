@@ -47,7 +47,7 @@ pub async fn compare(logs: &impl Logs, rules: Rules) -> Result<Findings, Unreada
         compare_all(logs, rules, &hasher, &mut findings).await?;
         return Ok(findings);
     }
-    let mut next = Some(Share::ALL).filter(|_| logs.count() > 1);
+    let mut next = (logs.count() > 1).then_some(Share::ALL);
     while let Some(share) = next {
         let mut suspects = Suspects::new(share, rules.max_suspects, logs.all(), &hasher);
         compare_share(logs, rules, &mut suspects, &mut findings).await?;
