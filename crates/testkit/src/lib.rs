@@ -34,4 +34,4 @@ pub use wire::Wire;
 pub type NodeId = i32;
 
 // Cargo.toml names these libraries only for their features.
-use {regex_syntax as _, serde as _, tokio as _};
+use {regex_syntax as _, serde as _, tokio as _, zerocopy as _};
