@@ -109,13 +109,13 @@ name_what_needs_root() {
   fi
 }
 set_up_python() { # FOLDER REQUIREMENTS PART...
-  local venv=$cache/$1 sum
+  local venv=$cache/$1 python=${venv_python:-python3} sum
   any_wanted "${@:3}" || return 0
-  sum=$(cat "$2" <(python3 --version) | cksum)
+  sum=$(cat "$2" <("$python" --version) | cksum)
   [[ ! -f $venv/.complete || $(<"$venv/.complete") != "$sum" ]] || return 0
   say "$2 into $venv"
   rm -rf "$venv"
-  if python3 -m venv "$venv" &&
+  if "$python" -m venv "$venv" &&
     "$venv/bin/pip" install -q --no-compile --disable-pip-version-check --only-binary :all: -r "$2"; then
     echo "$sum" >"$venv/.complete"
   else
@@ -205,6 +205,12 @@ set_up_old_kafka() {
   fi
   set_up_jars old-kafka tests/stores/pom.xml
 }
+# kafka-python 2.0 cannot be imported from Python 3.12 on.
+set_up_old_python() {
+  [[ ! -x $cache/python-3.11/bin/python ]] || return 0
+  say "installing Python 3.11 into $cache/python-3.11"
+  micromamba create -q -y -p "$cache/python-3.11" -c conda-forge python=3.11
+}
 # Gets all that the wanted parts need before the first of them runs, so that what is missing is said at once.
 set_up() {
   local with_clients=(deploy compat golden clients quiet)
@@ -230,7 +236,8 @@ set_up() {
   set_up_python console-venv tests/console/requirements.txt console
   set_up_python venv tests/compat/requirements.txt "${with_clients[@]}" stores power-cuts
   set_up_python matrix-venv tests/compat/matrix/drivers/requirements.txt matrix quiet
-  set_up_python matrix-old-venv tests/compat/matrix/drivers/requirements-old.txt matrix quiet
+  if any_wanted matrix quiet; then set_up_old_python || give_up "micromamba must install Python 3.11" matrix quiet; fi
+  venv_python=$cache/python-3.11/bin/python set_up_python matrix-old-venv tests/compat/matrix/drivers/requirements-old.txt matrix quiet
   if any_wanted "${with_clients[@]}"; then export MILLRACE_TEST_PYTHON=$cache/venv/bin/python; fi
   if any_wanted "${with_clients[@]}" matrix; then
     step kafka-jars tests/compat/kit/fetch || give_up "Kafka's jars are missing" "${with_clients[@]}" matrix

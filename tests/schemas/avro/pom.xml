@@ -10,7 +10,8 @@
     <dependency>
       <groupId>org.apache.avro</groupId>
       <artifactId>avro</artifactId>
-      <version>1.12.2</version>
+      <!-- 1.12.2 refuses {"type": "Name"} for a named type. Existing files have that spelling, so the registry accepts it. -->
+      <version>1.12.1</version>
     </dependency>
   </dependencies>
 </project>
