@@ -349,6 +349,13 @@ const BUGS: &[(&str, Guard)] = &[
         ),
     ),
     (
+        "a start trusted indexes that the start before a power cut had rebuilt and not synced",
+        Test(
+            "storage/tests/compaction/restarts.rs",
+            "rebuilt_indexes_of_a_closed_segment_are_whole_after_a_power_cut",
+        ),
+    ),
+    (
         "a task waited for the disk when a compaction took its directory offline",
         Test(
             "storage/tests/sick_disks.rs",

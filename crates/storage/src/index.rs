@@ -142,12 +142,18 @@ pub(crate) struct SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Writes the unwritten entries behind those in the files.
-    pub(crate) fn write(&self, folder: &Folder, base: Offset) -> Result<(), StorageError> {
+    /// Writes the unwritten entries behind those in the files, whose names end in `suffix`.
+    pub(crate) fn write(
+        &self,
+        folder: &Folder,
+        base: Offset,
+        suffix: &str,
+    ) -> Result<(), StorageError> {
+        let name = |kind| names::suffixed(base, kind, suffix);
         let at = self.written_offsets * OffsetEntry::BYTES;
-        folder.replace_from(&names::file(base, FileKind::Index), at, encode(&self.offsets))?;
+        folder.replace_from(&name(FileKind::Index), at, encode(&self.offsets))?;
         let at = self.written_times * TimeEntry::BYTES;
-        folder.replace_from(&names::file(base, FileKind::TimeIndex), at, encode(&self.times))
+        folder.replace_from(&name(FileKind::TimeIndex), at, encode(&self.times))
     }
 
     /// Moves the oldest unwritten entries to the written ones.

@@ -558,7 +558,7 @@ impl Log {
         let index_of = |segment: &mut Segment| (segment.size > 0).then(|| segment.index.clone());
         let index = self.state().segment_mut(base).and_then(index_of);
         if let Some(index) = index.filter(|index| index.written_offsets != ALL_IN_FILE) {
-            index.write(&self.folder(), base)?;
+            index.write(&self.folder(), base, "")?;
             if let Some(segment) = self.state().segment_mut(base) {
                 segment.index.mark_written(index.offsets.len(), index.times.len());
             }

@@ -182,9 +182,9 @@ impl Segment {
         Some(OffsetEntry { offset, position: position.try_into().ok()? })
     }
 
-    /// Writes the index entries that are in memory.
-    pub(crate) fn write_index(&mut self) -> Result<(), StorageError> {
-        self.index.write(&self.files.folder, self.base)?;
+    /// Writes the index entries that are in memory, to files whose names end in `suffix`.
+    pub(crate) fn write_index(&mut self, suffix: &str) -> Result<(), StorageError> {
+        self.index.write(&self.files.folder, self.base, suffix)?;
         self.index.mark_written(self.index.offsets.len(), self.index.times.len());
         Ok(())
     }

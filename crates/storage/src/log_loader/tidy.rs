@@ -11,8 +11,10 @@ use millrace_model::Offset;
 use super::survey::Survey;
 use super::{Judged, LogLoader};
 use crate::error::StorageError;
+use crate::file_syncs::{BACKGROUND_GROUP, FileSyncs};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
 use crate::log::stray_copy::{StrayCopy, StraySegment};
+use crate::manifest::Growth;
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::scan::Scanner;
 use crate::segment::Segment;
@@ -52,10 +54,33 @@ impl LogLoader<'_> {
             self.folder.sync()?;
         }
         let scanned = &survey.scanned;
+        let mut unnamed = Vec::new();
         for segment in survey.segments.iter_mut().filter(|one| scanned.contains(&one.base)) {
-            self.write_indexes(segment, segment.base == active)?;
+            if self.needs_index_files(segment, segment.base == active) {
+                // The next start would trust these indexes, so no power cut may leave torn ones.
+                let listed = judged.manifest.segment(segment.base);
+                let is_trusted =
+                    self.params.clean || listed.is_some_and(|entry| entry.growth == Growth::Closed);
+                segment.write_index(if is_trusted { CLEANED_SUFFIX } else { "" })?;
+                unnamed.extend(is_trusted.then_some(segment.base));
+            }
+            self.renew_checksums(segment)?;
         }
+        self.name_indexes(&unnamed)?;
         Ok(cut_bytes)
+    }
+
+    /// Syncs the `.cleaned` indexes of these segments, and then gives them their names.
+    fn name_indexes(&self, bases: &[Offset]) -> Result<(), StorageError> {
+        let kinds = [FileKind::Index, FileKind::TimeIndex];
+        let files = || bases.iter().flat_map(|base| kinds.map(|kind| (*base, kind)));
+        let cleaned = |base, kind| names::suffixed(base, kind, CLEANED_SUFFIX);
+        let mut syncs = FileSyncs::default();
+        files().for_each(|(base, kind)| syncs.add_file(self.folder, cleaned(base, kind)));
+        syncs.run(&*self.folder.disk, BACKGROUND_GROUP)?;
+        files().try_for_each(|(base, kind)| {
+            self.folder.rename(&cleaned(base, kind), &names::file(base, kind))
+        })
     }
 
     fn remove_where(&mut self, which: impl Fn(&str) -> bool) -> Result<(), StorageError> {
@@ -76,20 +101,17 @@ impl LogLoader<'_> {
         Ok(())
     }
 
-    /// Replaces the indexes of a scanned segment. The few entries of a small active segment stay in memory, as
-    /// before the crash: to make two files would take longer than all the rest.
-    fn write_indexes(
-        &mut self,
-        segment: &mut Segment,
-        is_active: bool,
-    ) -> Result<(), StorageError> {
-        let base = segment.base;
-        let has = |kind| self.names.contains(&names::file(base, kind));
+    /// Whether the indexes of a scanned segment are written. The few entries of a small active segment stay in memory,
+    /// as before the crash: to make two files would take longer than all the rest.
+    fn needs_index_files(&self, segment: &Segment, is_active: bool) -> bool {
+        let has = |kind| self.names.contains(&names::file(segment.base, kind));
         let has_files = has(FileKind::Index) || has(FileKind::TimeIndex);
-        if has_files || !is_active || segment.index.offsets.len() >= MAX_UNWRITTEN_ENTRIES {
-            segment.write_index()?;
-        }
-        // The segment may have lost batches.
+        has_files || !is_active || segment.index.offsets.len() >= MAX_UNWRITTEN_ENTRIES
+    }
+
+    /// Replaces the checksum files of a scanned segment, which may have lost batches.
+    fn renew_checksums(&mut self, segment: &mut Segment) -> Result<(), StorageError> {
+        let base = segment.base;
         let outdated = [FileKind::TxnChecksum, FileKind::TxnIndex, FileKind::TimeChecksum];
         for name in outdated.map(|kind| names::file(base, kind)) {
             if self.names.remove(&name) {

@@ -277,7 +277,7 @@ impl Writer {
         // Reads and the scrub find a damaged batch.
         file.read(|file| segment.scan(file, kept, cut.end, interval_bytes, |_| {}))?;
         segment.add_time();
-        segment.write_index()?;
+        segment.write_index("")?;
         Ok(segment)
     }
 

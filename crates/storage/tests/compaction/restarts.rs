@@ -75,6 +75,28 @@ fn an_unsynced_copy_of_a_listed_segment_never_takes_its_place() {
     }
 }
 
+/// A start rebuilds the indexes of a compacted segment if a kill has come before their rename.
+#[test]
+fn rebuilt_indexes_of_a_closed_segment_are_whole_after_a_power_cut() {
+    simulate(async {
+        let sim = SimDisk::new(1);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        machine.fill(&Random::from_seed(1), 40, &mut Model::new()).await;
+        // A checkpoint lists the closed segments as synced.
+        pass(1_000).await;
+        let path = Path::new("/data/t-0/00000000000000000000.index");
+        let index = read_file(&*sim.mount(), path, u64::MAX).unwrap();
+        assert!(!index.is_empty());
+        sim.mount().remove_file(path).unwrap();
+        sim.kill();
+        let no_checkpoint = |options: &mut StoreOptions| {
+            options.recovery_checkpoint_interval = Duration::from_secs(3600);
+        };
+        let _running = Machine::start(&sim, no_checkpoint).await.unwrap();
+        assert_eq!(read_file(&*sim.synced_copy().mount(), path, u64::MAX).unwrap(), index);
+    });
+}
+
 /// The closed segments of the log and its manifest, by name.
 fn closed_files(machine: &Machine) -> BTreeMap<String, Vec<u8>> {
     let disk = machine.sim.mount();
