@@ -356,6 +356,13 @@ const BUGS: &[(&str, Guard)] = &[
         ),
     ),
     (
+        "a former leader whose uncommitted records contradicted the tier reported its committed ones as lost",
+        Test(
+            "replication/tests/replication/tiers.rs",
+            "a_former_leader_reports_a_loss_only_if_the_tier_contradicts_committed_records",
+        ),
+    ),
+    (
         "a task waited for the disk when a compaction took its directory offline",
         Test(
             "storage/tests/sick_disks.rs",

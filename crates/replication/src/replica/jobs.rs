@@ -267,9 +267,10 @@ impl Replica {
             Job::RestartAtTier => {
                 let tier = self.tier()?;
                 let last = tier.end.plus(-1);
-                let has_last =
-                    !tier.is_empty() && (bounds.log_start..bounds.log_end).contains(&last);
-                // After an unclean election, the tier may have other records at the same offsets.
+                // After an unclean election, the tier may have other records at committed offsets. Uncommitted
+                // records may differ from the tier after any election.
+                let committed = log.high_watermark_checkpoint().min(bounds.log_end);
+                let has_last = !tier.is_empty() && (bounds.log_start..committed).contains(&last);
                 if has_last && log.epoch_at(last) != tier.end_epoch { tier.start } else { tier.end }
             }
             Job::Open | Job::MakeDurable(_) | Job::NoteMatch(_) => return None,

@@ -1,5 +1,6 @@
 //! Replicas of a partition whose older records are in a tier.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use millrace_replication::{
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Setup, partition, run, until};
-use crate::records::idempotent;
+use crate::records::{batch, idempotent};
 
 /// A store with one snapshot.
 struct Store {
@@ -101,6 +102,50 @@ fn an_unclean_leader_goes_on_behind_the_tier_and_knows_its_producers() {
         assert_eq!((again.duplicate, again.first, again.log_start), (true, Offset(3), Offset(0)));
         let next = cluster.produce(2, 0, idempotent(b"other", 4), Acks::All).await.unwrap();
         assert_eq!((next.first, cluster.state(1, 0).log_end), (Offset(4), Offset(5)));
+    });
+}
+
+/// Two leaders write other records at offsets 2 to 5, and the second leader uploads up to offset 4. Returns the losses
+/// that the first one reports when it follows. With `first_isr` it has committed its records, or has not.
+async fn losses_of_a_former_leader(first_isr: &[i32]) -> Vec<Range<Offset>> {
+    let cluster = Cluster::started(Setup::default(), 2).await;
+    cluster.create(0, &[1, 2], &[1, 2], 1).await;
+    for _ in 0..2 {
+        cluster.produce(1, 0, batch(b"common"), Acks::All).await.unwrap();
+    }
+    cluster.hold(2, 1);
+    cluster.controller.elect(partition(0), 1, first_isr);
+    let epoch = cluster.controller.partition(partition(0)).leader_epoch;
+    until("the new epoch", || (cluster.state(1, 0).leader_epoch == epoch).then_some(())).await;
+    cluster.wait_to_lead(1, 0).await;
+    for _ in 0..4 {
+        cluster.produce(1, 0, batch(b"first"), Acks::Leader).await.unwrap();
+    }
+    cluster.controller.keep_from(1);
+    cluster.controller.elect(partition(0), 2, &[2]);
+    cluster.wait_to_lead(2, 0).await;
+    for _ in 0..4 {
+        cluster.produce(2, 0, batch(b"second"), Acks::All).await.unwrap();
+    }
+    let log = cluster.replica(2, 0).log().clone();
+    let producers = log.producer_snapshot_at(Offset(4)).await.unwrap();
+    let end_epoch = log.epoch_at(Offset(3));
+    let manifest = Some(ObjectName { epoch: end_epoch, number: 1 });
+    let tier = Tier { manifest, end: Offset(4), end_epoch, ..Tier::new(TierId::default()) };
+    let store = Store { producers, works: true.into(), requests: 0.into() };
+    cluster.broker(1).replicas.set_tier_source(Arc::new(store));
+    cluster.controller.point(partition(0), Some(tier));
+    cluster.release(2, 1);
+    cluster.controller.tell(1);
+    cluster.wait_for_isr(0, &[1, 2]).await;
+    cluster.broker(1).store.losses(None).into_iter().map(|loss| loss.offsets).collect()
+}
+
+#[test]
+fn a_former_leader_reports_a_loss_only_if_the_tier_contradicts_committed_records() {
+    run(async {
+        assert_eq!(losses_of_a_former_leader(&[1]).await, [Offset(0)..Offset(6)]);
+        assert_eq!(losses_of_a_former_leader(&[1, 2]).await, []);
     });
 }
 
