@@ -53,7 +53,7 @@ async fn follow(member: &mut Member, status: &QuorumStatus) -> Option<()> {
         let leader = liveness.last_leader().filter(|(id, _)| status.leader == Some(*id));
         let alive_until = leader.map_or(now, |(_, contact)| contact.expires_at(suspect_after));
         let alive_until = alive_until.max(waits_until);
-        // Until then only `elections` makes this node a candidate, and asks `standing` first.
+        // Until this node is trusted, only `elections` makes it a candidate, and asks `standing` first.
         let is_trusted = *stages.borrow_and_update() == Stage::Trusted;
         allow_elections(member, is_trusted && alive_until <= now);
         tokio::select! {
