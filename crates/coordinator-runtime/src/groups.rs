@@ -224,6 +224,10 @@ impl CoordinatorKind for Groups {
         let _ = self.orders.send((shard, order));
     }
 
+    fn replaces_earlier(key: &[u8]) -> bool {
+        Record::is_offset_key(key)
+    }
+
     fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {
         let error_text = |error: millrace_protocol::EncodeError| error.to_string();
         Ok(EncodedRecord {

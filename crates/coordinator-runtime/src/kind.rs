@@ -126,6 +126,12 @@ pub trait CoordinatorKind: Send + Sync + 'static {
         false
     }
 
+    /// Whether a record with this key and a value, outside a transaction, leaves nothing of the earlier such records of
+    /// its key. A load then replays only the newest of them.
+    fn replaces_earlier(_key: &[u8]) -> bool {
+        false
+    }
+
     /// Encodes a record for the log.
     ///
     /// # Errors

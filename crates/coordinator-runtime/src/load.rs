@@ -1,4 +1,6 @@
-//! Loads a shard: replays all records of the log in order, piece by piece.
+//! Loads a shard: replays the records of the log in order, piece by piece.
+
+mod newest;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -13,6 +15,7 @@ use millrace_protocol::batch::{BatchError, ControlType, RawBatch, batches};
 use crate::driver::Driver;
 use crate::kind::CoordinatorKind;
 use crate::log::{CoordinatorLog, LeadershipLost, LogReadError};
+use newest::{NewestRecord, NewestRecords};
 
 /// Bytes that are replayed before other tasks of the thread run.
 const MAX_BYTES_BEFORE_YIELD: usize = 256 * 1024;
@@ -26,7 +29,23 @@ struct LoadProgress {
     records: u64,
     bytes: usize,
     bytes_since_yield: usize,
+    /// See [`CoordinatorKind::replaces_earlier`].
+    held_back: NewestRecords,
 }
+
+impl LoadProgress {
+    /// Notes that the load has worked on these bytes, and lets other tasks run if it is their turn.
+    async fn worked_on(&mut self, bytes: usize) {
+        self.bytes_since_yield += bytes;
+        if self.bytes_since_yield >= MAX_BYTES_BEFORE_YIELD {
+            self.bytes_since_yield = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Why a record cannot be replayed.
+type ReplayError = Box<dyn Error + Send + Sync>;
 
 impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// Waits until this broker leads the partition, and replays the log up to its end at that time.
@@ -66,16 +85,12 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             }
             for chunk in chunks {
                 for batch in batches(&chunk) {
-                    let next =
-                        self.replay(batch, &mut progress).map_err(|why| self.load_failed(&why))?;
-                    at = at.max(next);
-                    if progress.bytes_since_yield >= MAX_BYTES_BEFORE_YIELD {
-                        progress.bytes_since_yield = 0;
-                        tokio::task::yield_now().await;
-                    }
+                    let next = self.replay(batch, &mut progress).await;
+                    at = at.max(next.map_err(|why| self.load_failed(&why))?);
                 }
             }
         }
+        self.replay_held_back(&mut progress).await.map_err(|why| self.load_failed(&why))?;
         self.log_end = offsets.log_end;
         let took = self.clock.now() - began;
         self.times.loads.observe(took);
@@ -91,15 +106,14 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     }
 
     /// Replays a batch; returns the offset after it.
-    fn replay(
+    async fn replay(
         &mut self,
         batch: Result<RawBatch<'_>, BatchError>,
         progress: &mut LoadProgress,
-    ) -> Result<Offset, Box<dyn Error>> {
+    ) -> Result<Offset, ReplayError> {
         let batch = batch?;
         let header = batch.header()?;
         progress.bytes += header.size;
-        progress.bytes_since_yield += header.size;
         let producer = header.is_transactional().then_some(header.producer_id);
         let records = batch.records(MAX_DECOMPRESSED_BATCH_BYTES)?;
         for record in records.iter() {
@@ -110,21 +124,50 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                 }
                 return Err(format!("the record at offset {} has no key", record.offset).into());
             };
-            if header.is_control() {
-                self.replay_control(key, header.producer_id);
-                continue;
+            progress.records += u64::from(!header.is_control());
+            let may_wait = producer.is_none() && !header.is_control() && K::replaces_earlier(key);
+            let value_to_hold = record.value.filter(|_| may_wait);
+            // Any other record may depend on the ones before it. For example, a tombstone removes an offset.
+            if progress.held_back.is_full()
+                || (value_to_hold.is_none() && !progress.held_back.is_empty())
+            {
+                self.replay_held_back(progress).await?;
             }
-            let decoded = self.kind.decode(key, record.value);
-            let decoded =
-                decoded.map_err(|why| format!("the record at offset {}: {why}", record.offset))?;
-            if let Some(decoded) = decoded {
+            if let Some(value) = value_to_hold {
+                progress.held_back.put(record.offset, key, value);
+            } else if header.is_control() {
+                self.replay_control(key, header.producer_id);
+            } else {
                 let origin = RecordOrigin { offset: record.offset, producer };
-                self.shard.replay(decoded, origin);
-                self.ledger.note(key, record.value, producer);
-                progress.records += 1;
+                self.replay_record(key, record.value, origin)?;
             }
         }
+        progress.worked_on(header.size).await;
         Ok(header.next_offset())
+    }
+
+    async fn replay_held_back(&mut self, progress: &mut LoadProgress) -> Result<(), ReplayError> {
+        for NewestRecord { offset, key, value } in progress.held_back.take() {
+            self.replay_record(&key, Some(&value), RecordOrigin { offset, producer: None })?;
+            progress.worked_on(key.len() + value.len()).await;
+        }
+        Ok(())
+    }
+
+    fn replay_record(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        origin: RecordOrigin,
+    ) -> Result<(), ReplayError> {
+        let decoded = self.kind.decode(key, value);
+        let decoded =
+            decoded.map_err(|why| format!("the record at offset {}: {why}", origin.offset))?;
+        if let Some(decoded) = decoded {
+            self.shard.replay(decoded, origin);
+            self.ledger.note(key, value, origin.producer);
+        }
+        Ok(())
     }
 
     fn replay_control(&mut self, key: &[u8], producer: ProducerId) {

@@ -5,6 +5,7 @@ mod sums;
 mod transactions;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_host::Clock;
@@ -31,10 +32,13 @@ struct RunningDriver {
 type PendingResponse = oneshot::Receiver<ResponseResult<Sums>>;
 
 fn start(log: &Arc<FakeLog>) -> RunningDriver {
+    start_with(Arc::default(), log)
+}
+
+fn start_with(kind: Arc<Sums>, log: &Arc<FakeLog>) -> RunningDriver {
     let began = Instant::now();
     let wall = move || Timestamp(i64::try_from(began.elapsed().as_millis()).unwrap());
-    let driver =
-        Driver::new(Arc::new(Sums::default()), 0, log.clone(), Clock::with_wall_clock(wall));
+    let driver = Driver::new(kind, 0, log.clone(), Clock::with_wall_clock(wall));
     let (handle, task, _running) = ShardHandle::new(driver);
     RunningDriver { _running, handle, driver: tokio::spawn(task) }
 }
@@ -312,6 +316,27 @@ async fn nothing_is_served_before_the_leadership_begins_and_all_is_loaded() {
     assert_eq!(early.await.unwrap(), Ok(expected));
     assert!(log.reads() > 10, "it is read a piece at a time");
     assert_eq!(running.ask(add(0, 1)).await, Ok(expected + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_skips_replaced_records_and_keeps_their_order_with_the_others() {
+    let log = FakeLog::leading();
+    let earlier = start(&log);
+    let subject = sums::REPLACED;
+    let in_transaction =
+        SumRequest::Add { subject, numbers: vec![100], atomic: true, producer: Some(9) };
+    earlier.ask(in_transaction).await.unwrap();
+    for number in 1..=50 {
+        earlier.ask(add(subject, number)).await.unwrap();
+    }
+    earlier.driver.abort();
+    let kind = Arc::new(Sums::default());
+    let before_marker = start_with(kind.clone(), &log);
+    assert_eq!(before_marker.ask(SumRequest::Get(subject)).await, Ok(50));
+    assert_eq!(kind.decoded.load(Ordering::Relaxed), 2);
+    before_marker.driver.abort();
+    log.append_marker(9, true);
+    assert_eq!(start(&log).ask(SumRequest::Get(subject)).await, Ok(150));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use millrace_config::Config;
@@ -16,6 +17,9 @@ use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 
 /// A subject whose records cannot be read again.
 pub const BROKEN: i32 = 666;
+
+/// A subject whose sum is its newest number outside a transaction, plus what transactions have added since.
+pub const REPLACED: i32 = 777;
 
 pub enum SumRequest {
     /// Adds numbers; answers the sum that comes of it.
@@ -34,6 +38,8 @@ pub enum SumRequest {
 #[derive(Default)]
 pub struct Sums {
     cluster: Arc<()>,
+    /// The number of records that loads have decoded.
+    pub decoded: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -95,6 +101,7 @@ impl Shard for SumShard {
         let (subject, number) = record;
         match origin.producer {
             Some(producer) => self.open.entry(producer).or_default().push((subject, number)),
+            None if subject == REPLACED => _ = self.sums.insert(subject, number),
             None => *self.sums.entry(subject).or_default() += number,
         }
     }
@@ -168,6 +175,10 @@ impl CoordinatorKind for Sums {
         match work {}
     }
 
+    fn replaces_earlier(key: &[u8]) -> bool {
+        key == REPLACED.to_be_bytes()
+    }
+
     fn encode(&self, record: &(i32, i64)) -> Result<EncodedRecord, String> {
         let (subject, number) = record;
         Ok(EncodedRecord {
@@ -178,6 +189,7 @@ impl CoordinatorKind for Sums {
 
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<(i32, i64)>, String> {
         let subject = i32::from_be_bytes(key.try_into().unwrap());
+        self.decoded.fetch_add(1, Ordering::Relaxed);
         if subject == BROKEN {
             return Err("broken".to_owned());
         }

@@ -143,6 +143,13 @@ records! {
     StreamsGroupTopology(StreamsGroupTopologyKey, StreamsGroupTopologyValue), version first;
 }
 
+impl Record {
+    /// Whether these bytes are the key of a [`Record::OffsetCommit`].
+    pub fn is_offset_key(key: &[u8]) -> bool {
+        key.starts_with(&wire::OffsetCommitKey::API_KEY.to_be_bytes())
+    }
+}
+
 fn offset_commit_version(value: &wire::OffsetCommitValue) -> i16 {
     if value.expire_timestamp == -1 {
         OFFSET_COMMIT_VERSION
