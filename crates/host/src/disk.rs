@@ -150,7 +150,8 @@ pub trait DiskFile: Send + Sync + 'static {
     fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
         self.write_at(bufs, offset)
     }
-    /// Like [`DiskFile::write_at`], for an [`encrypted`] file only. Returns the bytes as the disk got them.
+    /// Like [`DiskFile::write_at`], only for an append to an [`encrypted`] file that has content. Returns the bytes as
+    /// the disk got them.
     fn write_keeping_ciphertext(&self, _bufs: &[Bytes], _offset: u64) -> io::Result<Ciphertext> {
         Err(io::ErrorKind::Unsupported.into())
     }

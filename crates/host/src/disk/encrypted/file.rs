@@ -237,12 +237,13 @@ impl DiskFile for EncryptedFile {
     }
 
     fn write_keeping_ciphertext(&self, bufs: &[Bytes], offset: u64) -> io::Result<Ciphertext> {
-        // The write comes first, because it refuses bytes that would reuse the keystream.
-        self.write_at(bufs, offset)?;
         let keystream = self.keystream_to_append()?;
         let mut bytes = bufs.concat();
         keystream.apply(&mut bytes, offset);
-        Ok(Ciphertext { keystream: keystream.name, bytes: bytes.into() })
+        self.claim(&keystream, &bytes, offset)?;
+        let bytes = Bytes::from(bytes);
+        self.inner.write_at(std::slice::from_ref(&bytes), offset + HEADER_BYTES)?;
+        Ok(Ciphertext { keystream: keystream.name, bytes })
     }
 
     fn below_encryption(&self) -> io::Result<Option<StoredFile>> {
