@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::Disk;
 use millrace_host::disk::encrypted::StoredFile;
-use millrace_host::disk::{Cache, OpenMode};
+use millrace_host::disk::{self, Cache, OpenMode};
+use millrace_host::{Disk, Mutex};
 use millrace_model::{Offset, Planted, TopicName};
 
 use super::{JournalEntry, MAX_FILE_BYTES, entries};
@@ -26,6 +26,9 @@ use crate::manifest::Growth;
 use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind, JOURNAL_FILES};
 use crate::segment;
+
+/// A replay reads up to this many bytes of a segment at once, since each read may take a round trip to the disk.
+const READ_BYTES: u64 = 1 << 20;
 
 /// A segment as the journal names it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -114,17 +117,20 @@ fn replay_into(directory: &Folder, segments: &Segments, cache: Cache) -> Result<
     // A killed process has left the batches in the page cache only, so this is needed without a write too.
     let file_path = |segment: &JournaledSegment| path.join(&segment.folder).join(segment.name());
     file_syncs::settle(&*directory.disk, &Vec::from_iter(segments.keys().map(file_path)), cache)?;
-    let mut syncs = FileSyncs::default();
-    let mut restored_bytes = 0;
-    for (segment, writes) in segments {
+    let restored = Mutex::new((FileSyncs::default(), 0));
+    // After a power cut no file is cached, and each segment takes several reads in a row.
+    disk::side_by_side(&*directory.disk, &Vec::from_iter(segments), |(segment, writes)| {
         let folder = Arc::new(Folder::new(directory.disk.clone(), path.join(&segment.folder)));
-        let Some(file) = open_segment(&folder, segment)? else { continue };
+        let Some(file) = open_segment(&folder, segment)? else { return Ok(()) };
         let bytes = restore(file, segment.keystream, writes)?;
         if bytes > 0 {
+            let (syncs, restored_bytes) = &mut *restored.lock();
             syncs.add_file(&folder, segment.name());
+            *restored_bytes += bytes;
         }
-        restored_bytes += bytes;
-    }
+        Ok::<(), StorageError>(())
+    })?;
+    let (syncs, restored_bytes) = std::mem::take(&mut *restored.lock());
     if restored_bytes > 0 {
         tracing::info!(directory = %path.display(), bytes = restored_bytes, "restored records from the journal; they were missing or damaged in their segments. This is normal after a power failure or a crash of the machine; otherwise, check the disk");
     }
@@ -173,12 +179,22 @@ fn restore(
     let file = NamedFile { handle: stored.file, path: file.path };
     let mut length = file.len()?;
     let mut restored_bytes = 0;
+    let end = writes.last_key_value().map_or(0, |(at, batches)| at + batches.len() as u64);
+    // The bytes of the file from `found_start` on.
+    let mut found = Vec::new();
+    let mut found_start = 0;
     for (position, batches) in writes {
+        let read_bytes = batches.len().max(READ_BYTES.min(end - position) as usize);
         let position = stored.content_start + position;
         if position > length {
             break;
         }
-        if file.read(|file| file.read_new(batches.len(), position))? != *batches {
+        if position + batches.len() as u64 > found_start + found.len() as u64 {
+            let read_bytes = read_bytes.min((length - position) as usize);
+            found = file.read(|file| file.read_new(read_bytes, position))?;
+            found_start = position;
+        }
+        if !found[(position - found_start) as usize..].starts_with(batches) {
             file.write_at(batches.clone(), position)?;
             restored_bytes += batches.len();
         }
