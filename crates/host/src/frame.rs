@@ -18,23 +18,22 @@ impl Format {
     /// # Panics
     /// If the content has 4 GiB or more.
     pub fn encode(self, content: &[u8]) -> Bytes {
-        self.encode_with(content.len(), |out| out.put_slice(content)).into()
+        [&self.head(&[content])[..], content].concat().into()
     }
 
-    /// Like [`Format::encode`], for content that `write` adds to the frame. `capacity` bytes are reserved for it.
+    /// The bytes that precede this content in its frame. The content stays in its `parts`, and is not copied.
     ///
     /// # Panics
     /// If the content has 4 GiB or more.
-    pub fn encode_with(self, capacity: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-        let mut out = Vec::with_capacity(HEAD_BYTES + capacity);
-        out.resize(HEAD_BYTES, 0);
-        write(&mut out);
-        let (mut head, content) = out.split_at_mut(HEAD_BYTES);
-        let length = u32::try_from(content.len()).expect("a frame has far less than 4 GiB");
-        head.put_slice(&self.0);
-        head.put_u32(length);
-        head.put_u32(checksum(length, content));
-        out
+    pub fn head(self, parts: &[impl AsRef<[u8]>]) -> [u8; HEAD_BYTES] {
+        let length: usize = parts.iter().map(|part| part.as_ref().len()).sum();
+        let length = u32::try_from(length).expect("a frame has far less than 4 GiB");
+        let mut head = [0; HEAD_BYTES];
+        let mut rest = &mut head[..];
+        rest.put_slice(&self.0);
+        rest.put_u32(length);
+        rest.put_u32(checksum(length, parts));
+        head
     }
 
     /// The content of the frame at the beginning of `bytes`; `None` if it is cut off, damaged or of another format.
@@ -42,7 +41,7 @@ impl Format {
         let (mut head, rest) = bytes.strip_prefix(&self.0)?.split_at_checked(8)?;
         let length = head.get_u32();
         let content = rest.get(..length as usize)?;
-        (head.get_u32() == checksum(length, content)).then_some(content)
+        (head.get_u32() == checksum(length, &[content])).then_some(content)
     }
 
     /// Whether an intact frame begins anywhere in `bytes`. Behind a frame that is not intact, that tells damage
@@ -52,8 +51,9 @@ impl Format {
     }
 }
 
-fn checksum(length: u32, content: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&length.to_be_bytes()), content)
+fn checksum(length: u32, parts: &[impl AsRef<[u8]>]) -> u32 {
+    let of_length = crc32c::crc32c(&length.to_be_bytes());
+    parts.iter().fold(of_length, |sum, part| crc32c::crc32c_append(sum, part.as_ref()))
 }
 
 #[cfg(test)]
@@ -66,6 +66,7 @@ mod tests {
     fn a_frame_has_these_bytes() {
         let checksum = crc32c::crc32c(b"\0\0\0\x02ab").to_be_bytes();
         assert_eq!(FORMAT.encode(b"ab"), [&b"TEST\0\0\0\x02"[..], &checksum, b"ab"].concat());
+        assert_eq!(FORMAT.head(&["a", "", "b"]), FORMAT.encode(b"ab")[..HEAD_BYTES]);
     }
 
     #[test]

@@ -5,7 +5,8 @@
 //! puts the bytes back into the segments.
 //!
 //! The journal has two files. When one is full, commits go on in the other one, and a *journal checkpoint* syncs the
-//! segments of the full one. That file is then overwritten from its beginning, so that a sync changes no metadata.
+//! segments of the full one, [a few at a time](pace). That file is then overwritten from its beginning, so that a sync
+//! changes no metadata.
 //!
 //! **Invariants**
 //! - A key, a segment and a position name the same bytes for ever. So an outdated frame does no harm, and the
@@ -15,6 +16,7 @@
 
 mod codec;
 mod file;
+mod pace;
 mod replay;
 
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use crate::files::Folder;
 use crate::names::JOURNAL_FILES;
 use crate::segment_files::SegmentFiles;
 use file::{Afterwards, JournalFile};
+use pace::Pace;
 
 pub use codec::{JournalEntry, entries};
 pub(crate) use replay::replay;
@@ -59,31 +62,20 @@ pub(crate) trait JournalOwner {
     fn fail(&self, error: &StorageError);
 }
 
-/// What became of a commit's writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Journaled {
-    /// The journal had no room, so the caller must sync the segments.
-    No,
-    /// The writes are durable.
-    Yes,
-    /// The writes are durable, and the caller must have [`Journal::checkpoint`] called soon.
-    AndSwitched,
-}
-
 /// The two files of a directory's journal.
 pub(crate) struct Journal {
     root: Folder,
     /// The size at which a file is full; 0 if the directory uses no journal.
     file_bytes: u64,
-    /// Held during a checkpoint. A thread takes the three locks in this order.
+    /// Held during a checkpoint. A thread takes the four locks in this order.
     turn: Mutex<()>,
     /// The file that takes frames. Held during a write and its sync.
     current: Mutex<JournalFile>,
     other: Mutex<JournalFile>,
+    /// The checkpoint of the other file. No thread waits for the disk while it holds this lock.
+    pace: Mutex<Pace>,
     /// The bytes that the current file can still take. The writer reads this while a commit holds the file.
     bytes_left: AtomicU64,
-    /// The other file waits for its checkpoint.
-    is_other_in_use: AtomicBool,
     /// The files have changed places since the last call of [`Journal::clear_if_quiet`].
     has_switched: AtomicBool,
 }
@@ -101,9 +93,10 @@ pub(crate) struct JournaledLog {
 impl Journal {
     /// A journal of at most `bytes` in both files together. [`replay`] must remove the files of an earlier run
     /// before any other call. A directory whose replay fails is not used at all.
-    pub(crate) fn new(root: Folder, bytes: u64) -> Journal {
+    pub(crate) fn new(root: Folder, bytes: u64, suits_direct_writes: bool) -> Journal {
         let file_bytes = (bytes / 2).min(MAX_FILE_BYTES);
-        let missing = |name| Mutex::new(JournalFile::missing(name, file_bytes));
+        let missing =
+            |name| Mutex::new(JournalFile::missing(name, file_bytes, suits_direct_writes));
         let [current, other] = JOURNAL_FILES.map(missing);
         Journal {
             root,
@@ -111,8 +104,8 @@ impl Journal {
             turn: Mutex::default(),
             current,
             other,
+            pace: Mutex::default(),
             bytes_left: AtomicU64::new(file_bytes),
-            is_other_in_use: AtomicBool::new(false),
             has_switched: AtomicBool::new(false),
         }
     }
@@ -126,37 +119,45 @@ impl Journal {
     pub(crate) fn room(&self, spare_bytes: u64) -> u64 {
         if spare_bytes < 2 * JOURNAL_FILES.len() as u64 * self.file_bytes {
             0
-        } else if self.is_other_in_use.load(Ordering::Relaxed) {
+        } else if self.pace.lock().remaining_logs > 0 {
             self.bytes_left.load(Ordering::Relaxed)
         } else {
             self.file_bytes
         }
     }
 
-    /// Makes the `entries` of these `logs` durable if there is room for them. One call runs at a time.
+    /// Makes the `entries` of these `logs` durable, and returns the size of their frame. Returns `None` if there is no
+    /// room for the frame, and the caller must sync the segments. One call runs at a time.
     pub(crate) fn write(
         &self,
         directory: &impl JournalOwner,
         entries: Vec<JournalEntry>,
         logs: Vec<JournaledLog>,
-    ) -> Result<Journaled, StorageError> {
+    ) -> Result<Option<u64>, StorageError> {
         let frame = codec::encode(entries);
-        let bytes = frame.len() as u64;
+        let bytes = frame.iter().map(|part| part.len() as u64).sum();
         let mut current = self.current.lock();
         let is_full = current.position + bytes > self.file_bytes;
         if bytes > self.file_bytes || (is_full && !self.switch(&mut current)) {
-            return Ok(Journaled::No);
+            return Ok(None);
         }
         self.has_switched.fetch_or(is_full, Ordering::Relaxed);
-        match current.append(&self.root, directory, frame) {
+        match current.append(&self.root, directory, frame, bytes) {
             Ok(()) => {}
-            // After a switch, the next call of `clear_if_quiet` that finds no further one frees the full file.
-            Err(StorageError::NoSpace) => return Ok(Journaled::No),
+            Err(StorageError::NoSpace) => return Ok(None),
             Err(error) => return Err(error),
         }
         self.bytes_left.store(self.file_bytes - current.position, Ordering::Relaxed);
         current.logs.extend(logs.into_iter().map(|log| (log.number, log)));
-        Ok(if is_full { Journaled::AndSwitched } else { Journaled::Yes })
+        Ok(Some(bytes))
+    }
+
+    /// Notes a group commit of these `bytes`, with or without the journal. Returns whether the caller must have
+    /// [`Journal::continue_checkpoint`] called soon.
+    pub(crate) fn note_commit(&self, bytes: u64) -> bool {
+        let mut pace = self.pace.lock();
+        pace.committed_bytes += bytes;
+        pace.due_logs(self.file_bytes) > 0
     }
 
     /// Has the files change places, unless the other one still waits for its checkpoint.
@@ -167,15 +168,19 @@ impl Journal {
             std::mem::swap(current, &mut other);
             current.position = 0;
             self.bytes_left.store(self.file_bytes, Ordering::Relaxed);
-            self.is_other_in_use.store(!other.logs.is_empty(), Ordering::Relaxed);
+            *self.pace.lock() = Pace::begin(other.logs.len());
         }
         is_free
     }
 
-    /// Frees the file that has become full. Waits for the disk.
-    pub(crate) fn checkpoint(&self, directory: &impl JournalOwner) -> Result<(), StorageError> {
+    /// Syncs the segments of the full file that are due, and frees the file after the last one. Waits for the disk.
+    pub(crate) fn continue_checkpoint(
+        &self,
+        directory: &impl JournalOwner,
+    ) -> Result<(), StorageError> {
         let _turn = self.turn.lock();
-        self.free_other(directory, Afterwards::Reuse)
+        let due_logs = self.pace.lock().due_logs(self.file_bytes);
+        if due_logs == 0 { Ok(()) } else { self.free_other(directory, due_logs, Afterwards::Reuse) }
     }
 
     /// Removes every frame that was written before this call. The caller syncs the names if it must. Waits for
@@ -200,28 +205,32 @@ impl Journal {
         then: Afterwards,
     ) -> Result<(), StorageError> {
         let _turn = self.turn.lock();
-        self.free_other(directory, then)?;
+        self.free_other(directory, usize::MAX, then)?;
         // This fails only if a commit has just done the same.
         self.switch(&mut self.current.lock());
-        self.free_other(directory, then)
+        self.free_other(directory, usize::MAX, then)
     }
 
-    /// The caller has the turn.
+    /// Syncs the segments of at most `most_logs` logs of the other file, and frees the file if no log is left. The
+    /// caller has the turn.
     fn free_other(
         &self,
         directory: &impl JournalOwner,
+        most_logs: usize,
         then: Afterwards,
     ) -> Result<(), StorageError> {
         let mut other = self.other.lock();
         if !other.logs.is_empty() {
             // Commits must not wait for the syncs. They cannot switch to the file while it has logs.
-            let logs = Vec::from_iter(other.logs.values().cloned());
+            let logs = Vec::from_iter(other.logs.values().take(most_logs).cloned());
             drop(other);
             directory.sync_segments(&logs)?;
             other = self.other.lock();
-            other.logs.clear();
-            self.is_other_in_use.store(false, Ordering::Relaxed);
+            for log in &logs {
+                other.logs.remove(&log.number);
+            }
+            self.pace.lock().remaining_logs = other.logs.len();
         }
-        other.free(&self.root, then)
+        if other.logs.is_empty() { other.free(&self.root, then) } else { Ok(()) }
     }
 }

@@ -18,6 +18,7 @@ mod gaps;
 mod handling;
 mod idle_logs;
 mod journal;
+mod journal_load;
 mod kafka;
 mod key_index;
 mod linked_folders;

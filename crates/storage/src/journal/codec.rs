@@ -2,12 +2,18 @@
 //!
 //! Each frame begins at a multiple of [`BLOCK_BYTES`], so a torn write cannot damage an earlier frame.
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use millrace_host::frame::{self, Format};
 use prost::Message;
 
 const FORMAT: Format = Format(*b"JRNL");
-const BLOCK_BYTES: usize = 4096;
+pub(super) const BLOCK_BYTES: usize = 4096;
+
+/// The Protobuf keys of [`Commit::entries`] and [`JournalEntry::batches`].
+const ENTRY_KEY: u8 = 1 << 3 | 2;
+const BATCHES_KEY: u8 = 6 << 3 | 2;
+
+static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 #[derive(Message)]
 struct Commit {
@@ -45,12 +51,39 @@ pub struct JournalEntry {
 }
 
 /// The frame with these entries, filled with zeros up to a whole number of blocks.
-pub(super) fn encode(entries: Vec<JournalEntry>) -> Bytes {
-    let commit = Commit { entries };
-    let write = |frame: &mut Vec<u8>| commit.encode(frame).expect("a vector has room");
-    let mut frame = FORMAT.encode_with(commit.encoded_len() + BLOCK_BYTES, write);
-    frame.resize(frame.len().next_multiple_of(BLOCK_BYTES), 0);
-    frame.into()
+///
+/// The frame is returned in parts, so that the batches are not copied. For that, the batches are the last field of
+/// their entry. Protobuf allows fields in any order.
+pub(super) fn encode(entries: Vec<JournalEntry>) -> Vec<Bytes> {
+    let mut parts = Vec::with_capacity(2 * entries.len() + 2);
+    // The place of the frame's head.
+    parts.push(Bytes::new());
+    let mut fields = BytesMut::with_capacity(BLOCK_BYTES);
+    for mut entry in entries {
+        let batches = std::mem::take(&mut entry.batches);
+        let last_field = 1 + prost::length_delimiter_len(batches.len()) + batches.len();
+        fields.put_u8(ENTRY_KEY);
+        put_length(entry.encoded_len() + last_field, &mut fields);
+        entry.encode(&mut fields).expect("the buffer grows");
+        fields.put_u8(BATCHES_KEY);
+        put_length(batches.len(), &mut fields);
+        parts.extend([fields.split().freeze(), batches]);
+    }
+    parts[0] = Bytes::copy_from_slice(&FORMAT.head(&parts));
+    let bytes: usize = parts.iter().map(Bytes::len).sum();
+    parts.extend(zeros((bytes.next_multiple_of(BLOCK_BYTES) - bytes) as u64));
+    parts
+}
+
+fn put_length(length: usize, fields: &mut BytesMut) {
+    prost::encode_length_delimiter(length, fields).expect("the buffer grows");
+}
+
+/// `count` zero bytes, in parts that take no memory.
+pub(super) fn zeros(count: u64) -> impl Iterator<Item = Bytes> {
+    let part =
+        move |from: u64| Bytes::from_static(&ZEROS[..BLOCK_BYTES.min((count - from) as usize)]);
+    (0..count).step_by(BLOCK_BYTES).map(part)
 }
 
 /// The entries of all intact frames in a file of the journal. Between the frames there may be a torn one, or the rest
@@ -87,21 +120,30 @@ mod tests {
     }
 
     fn frame_of(entry: JournalEntry) -> Vec<u8> {
-        encode(vec![entry]).into()
+        encode(vec![entry]).concat()
     }
 
     #[test]
     fn a_frame_has_these_bytes() {
         let frame = frame_of(entry(100, 2));
-        let content = b"\x0a\x1f\x0a\x01t\x10\x03\x19\x09\0\0\0\0\0\0\0\x20\x05\x28\x64\x32\x02\x07\x07\x39\x08\0\0\0\0\0\0\0";
+        let content = b"\x0a\x1f\x0a\x01t\x10\x03\x19\x09\0\0\0\0\0\0\0\x20\x05\x28\x64\x39\x08\0\0\0\0\0\0\0\x32\x02\x07\x07";
         assert_eq!(FORMAT.content_of(&frame), Some(&content[..]));
         assert_eq!(frame.len(), BLOCK_BYTES);
     }
 
     #[test]
-    fn the_entry_of_an_encrypted_segment_ends_with_its_keystream() {
+    fn frames_with_either_order_of_the_fields_have_the_same_entries() {
+        let written = Vec::from_iter([0, 1, 127, 128, 20_000].map(|bytes| entry(5, bytes)));
+        let in_order = FORMAT.encode(&Commit { entries: written.clone() }.encode_to_vec());
+        assert_eq!(entries(&in_order), written);
+        assert_eq!(entries(&encode(written.clone()).concat().into()), written);
+    }
+
+    #[test]
+    fn the_entry_of_an_encrypted_segment_has_its_keystream() {
         let frame = frame_of(JournalEntry { keystream: 6, ..entry(100, 2) });
-        assert!(FORMAT.content_of(&frame).unwrap().ends_with(b"\x41\x06\0\0\0\0\0\0\0"));
+        let end = b"\x41\x06\0\0\0\0\0\0\0\x32\x02\x07\x07";
+        assert!(FORMAT.content_of(&frame).unwrap().ends_with(end));
     }
 
     #[test]

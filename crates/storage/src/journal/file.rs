@@ -2,30 +2,35 @@
 //!
 //! The sync of an append must also commit the file system's own journal, which takes two more round trips to the
 //! disk than the sync of an overwrite. So a file grows in steps of zeros, and most frames overwrite those.
+//!
+//! Only a start reads the file, so its writes pass by the page cache where the file system suits that. This saves CPU
+//! and memory.
 
 use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 
+use super::codec::{BLOCK_BYTES, zeros};
 use super::{JournalOwner, JournaledLog};
 use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
 
-/// A file grows by zeros for so many frames of the present size. One commit waits until they are written.
+/// A file grows by zeros for this many frames of the present size. One commit waits until they are written.
 const GROWTH_FRAMES: u64 = 32;
 
 /// The most zeros that a file grows by at a time, and that a cleared file keeps.
 const MAX_GROWTH_BYTES: u64 = 1 << 20;
 
-/// A frame of this size passes by the page cache, which saves CPU and memory. It gets no zeros: such frames soon fill
-/// the file, which is overwritten from then on.
+/// A frame of this size gets no zeros. Such frames soon fill the file, which is overwritten from then on.
 const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 pub(super) struct JournalFile {
     name: &'static str,
     /// The size at which the file is full.
     capacity: u64,
+    /// Writes pass by the page cache.
+    is_direct: bool,
     /// `None` while the file does not exist.
     file: Option<NamedFile>,
     length: u64,
@@ -48,17 +53,27 @@ pub(super) enum Afterwards {
 }
 
 impl JournalFile {
-    pub(super) fn missing(name: &'static str, capacity: u64) -> JournalFile {
+    pub(super) fn missing(name: &'static str, capacity: u64, is_direct: bool) -> JournalFile {
         let logs = BTreeMap::new();
-        JournalFile { name, capacity, file: None, length: 0, position: 0, logs, has_frames: false }
+        JournalFile {
+            name,
+            capacity,
+            is_direct,
+            file: None,
+            length: 0,
+            position: 0,
+            logs,
+            has_frames: false,
+        }
     }
 
-    /// Writes and syncs a frame.
+    /// Writes and syncs a frame, whose parts have these `bytes` together.
     pub(super) fn append(
         &mut self,
         root: &Folder,
         directory: &impl JournalOwner,
-        frame: Bytes,
+        mut frame: Vec<Bytes>,
+        bytes: u64,
     ) -> Result<(), StorageError> {
         let file = match &mut self.file {
             Some(file) => file,
@@ -69,20 +84,17 @@ impl JournalFile {
                 file
             }
         };
-        let bytes = frame.len() as u64;
         let end = self.position + bytes;
         self.has_frames = true;
-        if bytes >= LARGE_FRAME_BYTES {
-            file.handle.write_uncached(&[frame], self.position).doing("writing", &file.path)?;
-            self.length = self.length.max(end);
-        } else if end > self.length {
-            let length = (end + MAX_GROWTH_BYTES.min(GROWTH_FRAMES * bytes)).min(self.capacity);
-            let written = file.handle.write_at(&[frame, zeros(length - end)], self.position);
-            written.doing("writing", &file.path)?;
-            self.length = length;
-        } else {
-            file.write_at(frame, self.position)?;
+        let mut length = self.length.max(end);
+        if end > self.length && bytes < LARGE_FRAME_BYTES {
+            let growth = MAX_GROWTH_BYTES.min(GROWTH_FRAMES * bytes).min(self.capacity - end);
+            let growth = growth - growth % BLOCK_BYTES as u64;
+            frame.extend(zeros(growth));
+            length += growth;
         }
+        write(file, &frame, self.position, self.is_direct)?;
+        self.length = length;
         // The frame may be lost even if the error says only that the disk is full.
         file.sync().inspect_err(|error| directory.fail(error))?;
         self.position = end;
@@ -104,7 +116,8 @@ impl JournalFile {
         self.length = self.length.min(length);
         let mut freed = file.set_len(self.length);
         if then == Afterwards::Clear {
-            freed = freed.and_then(|()| file.write_at(zeros(self.length), 0));
+            freed = freed
+                .and_then(|()| write(file, &Vec::from_iter(zeros(self.length)), 0, self.is_direct));
             freed = freed.and_then(|()| file.sync());
             self.has_frames = freed.is_err();
         }
@@ -119,6 +132,16 @@ impl JournalFile {
     }
 }
 
-fn zeros(count: u64) -> Bytes {
-    BytesMut::zeroed(count as usize).freeze()
+fn write(
+    file: &NamedFile,
+    parts: &[Bytes],
+    position: u64,
+    is_direct: bool,
+) -> Result<(), StorageError> {
+    let written = if is_direct {
+        file.handle.write_uncached(parts, position)
+    } else {
+        file.handle.write_at(parts, position)
+    };
+    written.doing("writing", &file.path)
 }

@@ -288,7 +288,7 @@ fn lock_directory(
     let journal_bytes = context.options.journal_bytes.min(total_bytes / DISK_PARTS_FOR_JOURNAL);
     let directory = Directory {
         is_encrypted: disk.keys_of(path).is_some(),
-        journal: Journal::new(folder, journal_bytes),
+        journal: Journal::new(folder, journal_bytes, root.suits_direct_writes()),
         allows_direct_writes: root.suits_direct_writes() && !context.options.followers_serve_reads,
         context,
         path: path.to_owned(),

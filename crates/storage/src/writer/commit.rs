@@ -133,6 +133,7 @@ impl Writer {
         let room = directory.journal.room(space::spare_bytes(directory));
         let offer = Offer {
             journal_bytes: usize::try_from(room).unwrap_or(usize::MAX),
+            waiting_bytes: self.syncs.waiting_bytes(),
             allows_direct_writes: directory.allows_direct_writes,
             is_encrypted: directory.is_encrypted,
         };
@@ -236,7 +237,7 @@ impl Writer {
         let buffers = Vec::from_iter(run.iter().map(|chunk| chunk.bytes.clone()));
         let written = match one.plan.write {
             WriteWay::Direct => file.write_uncached(&buffers, position).map(|()| None),
-            WriteWay::Cached | WriteWay::Paced => file.write_at(&buffers, position).map(|()| None),
+            WriteWay::Cached => file.write_at(&buffers, position).map(|()| None),
             WriteWay::KeepingCiphertext => {
                 file.write_keeping_ciphertext(&buffers, position).map(Some)
             }
@@ -251,8 +252,7 @@ impl Writer {
             file.begin_writeback(position, end - position);
         }
         if one.plan.write != WriteWay::Direct {
-            let is_paced = one.plan.write == WriteWay::Paced;
-            let treatment = Treatment { is_paced, is_released: last.followed };
+            let treatment = Treatment { is_paced: one.plan.is_paced(), is_released: last.followed };
             self.writeback.written((one.log.number, segment.base), &file, position, end, treatment);
         }
         Ok(ciphertext)

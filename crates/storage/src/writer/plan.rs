@@ -7,14 +7,18 @@
 //! | the journal | one | one for all logs | twice |
 //! | file syncs | two or three, for any number of files | at least one for each file | once |
 //!
-//! So small writes go through the journal, and large ones sync their files.
+//! So a round goes through the journal unless its second copy would take longer than the syncs of its files.
 
 use millrace_model::Durability;
 
-/// A log with so many bytes in a round syncs its segment. Writing them twice would cost more than the sync.
-const LEAST_SYNCED_BYTES: usize = 64 << 10;
+/// A log with this many bytes in a round is *large*: a second copy takes as much of the disk as a further request.
+const LARGE_BYTES: usize = 64 << 10;
 
-/// If a round syncs files anyway, the journal saves no time, and must save at least so many file syncs.
+/// The journal takes the large logs of a commit too, up to this size together. A network disk transfers that in the time
+/// of the round trips that file syncs would add. Under a heavier load commits grow beyond it, and are written only once.
+const MOST_JOURNALED_LARGE_BYTES: usize = 1 << 20;
+
+/// If a round syncs files anyway, the journal saves no time, and must save at least this many file syncs.
 const LEAST_JOURNALED_BESIDE_FILES: usize = 8;
 
 /// From this size on, a follower's write passes by the page cache, which saves CPU. The writer waits for the disk in
@@ -26,6 +30,8 @@ const LEAST_DIRECT_BYTES: usize = 256 << 10;
 pub(super) struct Offer {
     /// The most bytes that the journal can take; 0 if the directory has none.
     pub(super) journal_bytes: usize,
+    /// Bytes of earlier rounds that will be in the same group commit, because they were written while another one ran.
+    pub(super) waiting_bytes: usize,
     /// The file system suits direct writes, and consumers do not read from followers.
     pub(super) allows_direct_writes: bool,
     /// No file may show the plain batches.
@@ -84,8 +90,6 @@ pub(super) enum WriteWay {
     Cached,
     /// Into the page cache, and the journal gets the encrypted bytes in place of the batches.
     KeepingCiphertext,
-    /// Into the page cache, and `log-writeback` sends them to the disk at an even pace.
-    Paced,
     /// Past the page cache.
     Direct,
 }
@@ -103,14 +107,19 @@ pub(super) enum SyncWay {
 
 /// The plan for each log of a round, in the order of the `demands`.
 pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
-    let small = || demands.iter().filter(|demand| demand.fits_journal());
-    let syncs_files = demands.iter().any(|demand| demand.needs_sync() && !demand.fits_journal());
-    let uses_journal = small().map(|demand| demand.bytes).sum::<usize>() <= offer.journal_bytes
-        && (!syncs_files || small().count() >= LEAST_JOURNALED_BESIDE_FILES);
+    let large = demands.iter().filter(|demand| demand.may_use_journal() && demand.is_large());
+    let large_bytes: usize = large.map(|demand| demand.bytes).sum();
+    let syncs_files = demands.iter().any(|demand| demand.needs_sync() && !demand.may_use_journal())
+        || large_bytes > MOST_JOURNALED_LARGE_BYTES.saturating_sub(offer.waiting_bytes);
+    let suits_journal =
+        |demand: &Demand| demand.may_use_journal() && !(syncs_files && demand.is_large());
+    let suited = || demands.iter().filter(|demand| suits_journal(demand));
+    let uses_journal = suited().map(|demand| demand.bytes).sum::<usize>() <= offer.journal_bytes
+        && (!syncs_files || suited().count() >= LEAST_JOURNALED_BESIDE_FILES);
     let plan = |demand: &Demand| {
         let sync = match demand.needs_sync() {
             false => SyncWay::Nothing,
-            true if uses_journal && demand.fits_journal() => SyncWay::Journal,
+            true if uses_journal && suits_journal(demand) => SyncWay::Journal,
             true => SyncWay::Files,
         };
         LogPlan { first: demand.first_sync(), write: demand.write_way(offer, sync), sync }
@@ -118,17 +127,29 @@ pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
     demands.iter().map(plan).collect()
 }
 
+impl LogPlan {
+    /// Whether `log-writeback` sends the batches to the disk at an even pace, because the commit does not. Otherwise
+    /// a later sync would fill the queue of the disk with all of them.
+    pub(super) fn is_paced(&self) -> bool {
+        self.sync != SyncWay::Files
+    }
+}
+
 impl Demand {
     fn needs_sync(&self) -> bool {
         self.durability == Durability::Fsync || self.is_awaited
     }
 
-    fn fits_journal(&self) -> bool {
+    fn may_use_journal(&self) -> bool {
         self.durability == Durability::Fsync
             && self.change == Change::OnlyBatches
             && !self.is_awaited
             && !self.is_new
-            && (1..LEAST_SYNCED_BYTES).contains(&self.bytes)
+            && self.bytes > 0
+    }
+
+    fn is_large(&self) -> bool {
+        self.bytes >= LARGE_BYTES
     }
 
     fn first_sync(&self) -> FirstSync {
@@ -142,16 +163,14 @@ impl Demand {
     }
 
     fn write_way(&self, offer: Offer, sync: SyncWay) -> WriteWay {
-        if sync == SyncWay::Journal && offer.is_encrypted {
-            WriteWay::KeepingCiphertext
-        } else if self.durability == Durability::PageCache {
-            WriteWay::Paced
-        } else if self.is_followed && offer.allows_direct_writes && self.bytes >= LEAST_DIRECT_BYTES
-        {
-            // Consumers read from the leader, and the acknowledgement waits for the disk anyway.
-            WriteWay::Direct
-        } else {
-            WriteWay::Cached
+        // Consumers read from the leader, and the acknowledgement waits for these bytes anyway.
+        let suits_direct_write = self.durability == Durability::Fsync
+            && self.is_followed
+            && self.bytes >= LEAST_DIRECT_BYTES;
+        match sync {
+            SyncWay::Journal if offer.is_encrypted => WriteWay::KeepingCiphertext,
+            SyncWay::Files if offer.allows_direct_writes && suits_direct_write => WriteWay::Direct,
+            _ => WriteWay::Cached,
         }
     }
 }
@@ -161,8 +180,12 @@ mod tests {
     use super::SyncWay::{Files, Journal, Nothing};
     use super::*;
 
-    const OFFER: Offer =
-        Offer { journal_bytes: 1 << 20, allows_direct_writes: true, is_encrypted: false };
+    const OFFER: Offer = Offer {
+        journal_bytes: 8 << 20,
+        waiting_bytes: 0,
+        allows_direct_writes: true,
+        is_encrypted: false,
+    };
     const SMALL: Demand = Demand {
         durability: Durability::Fsync,
         bytes: 1000,
@@ -171,7 +194,8 @@ mod tests {
         is_new: false,
         change: Change::OnlyBatches,
     };
-    const LARGE: Demand = Demand { bytes: LEAST_DIRECT_BYTES, ..SMALL };
+    const MEDIUM: Demand = Demand { bytes: MOST_JOURNALED_LARGE_BYTES / 4, ..SMALL };
+    const LARGE: Demand = Demand { bytes: MOST_JOURNALED_LARGE_BYTES + 1, ..SMALL };
     const RELAXED: Demand = Demand { durability: Durability::PageCache, ..LARGE };
 
     fn syncs(offer: Offer, demands: &[Demand]) -> Vec<SyncWay> {
@@ -201,6 +225,29 @@ mod tests {
     }
 
     #[test]
+    fn the_journal_takes_large_logs_while_that_saves_time() {
+        assert_eq!(syncs(OFFER, &[MEDIUM; 4]), [Journal; 4]);
+        assert_eq!(syncs(OFFER, &[MEDIUM; 5]), [Files; 5]);
+        assert_eq!(syncs(OFFER, &[MEDIUM, Demand { is_new: true, ..SMALL }]), [Files; 2]);
+        let nearly_large = Demand { bytes: LARGE_BYTES - 1, ..SMALL };
+        assert_eq!(syncs(OFFER, &[nearly_large; 100]), [Journal; 100]);
+    }
+
+    #[test]
+    fn rounds_that_share_a_commit_share_its_limit_for_large_logs() {
+        let behind = |waiting_bytes| Offer { waiting_bytes, ..OFFER };
+        assert_eq!(syncs(behind(3 * MEDIUM.bytes), &[MEDIUM]), [Journal]);
+        assert_eq!(syncs(behind(4 * MEDIUM.bytes), &[MEDIUM]), [Files]);
+        assert_eq!(syncs(behind(LARGE.bytes), &[SMALL]), [Journal]);
+    }
+
+    #[test]
+    fn batches_that_no_commit_syncs_go_to_the_disk_at_an_even_pace() {
+        assert!(alone(MEDIUM).is_paced() && alone(RELAXED).is_paced());
+        assert!(!alone(LARGE).is_paced());
+    }
+
+    #[test]
     fn beside_file_syncs_the_journal_takes_only_many_logs() {
         assert_eq!(syncs(OFFER, &[LARGE, SMALL, SMALL]), [Files; 3]);
         let many = [&[LARGE][..], &[SMALL; LEAST_JOURNALED_BESIDE_FILES]].concat();
@@ -225,7 +272,8 @@ mod tests {
     #[test]
     fn only_large_synced_writes_of_followers_are_direct() {
         assert_eq!(alone(LARGE).write, WriteWay::Direct);
-        assert_eq!(alone(RELAXED).write, WriteWay::Paced);
+        assert_eq!(alone(RELAXED).write, WriteWay::Cached);
+        assert_eq!(alone(MEDIUM).write, WriteWay::Cached);
         assert_eq!(alone(SMALL).write, WriteWay::Cached);
         assert_eq!(alone(Demand { is_followed: false, ..LARGE }).write, WriteWay::Cached);
         let offer = Offer { allows_direct_writes: false, ..OFFER };

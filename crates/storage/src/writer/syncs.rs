@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::file_syncs::FileSyncs;
-use crate::journal::{JournalEntry, Journaled, JournaledLog};
+use crate::journal::{JournalEntry, JournaledLog};
 use crate::log::{Log, MAX_QUEUED_BYTES, PendingWrite, Waiter};
 use crate::segment_files::SegmentFiles;
 
@@ -130,6 +130,11 @@ impl Syncs {
         }
     }
 
+    /// The bytes of the rounds that wait for the next group commit.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.shared.waiting.lock().bytes
+    }
+
     /// Returns when all rounds are synced and reported, or the directory is offline. Until the next
     /// round, `log-syncer` then touches no file and no log.
     pub(super) fn finish(&self) {
@@ -143,7 +148,7 @@ fn start_checkpointer(directory: &Arc<Directory>) -> Worker<()> {
     let directory = Arc::downgrade(directory);
     host.essential_worker(&host.tasks, "log-journal", move |_: Vec<()>| {
         if let Some(directory) = directory.upgrade() {
-            directory.fail_on_error(directory.journal.checkpoint(&*directory));
+            directory.fail_on_error(directory.journal.continue_checkpoint(&*directory));
         }
     })
 }
@@ -158,12 +163,20 @@ impl SharedSyncs {
         drop(waiting);
         self.syncing_bytes.store(unsynced.bytes, Ordering::Relaxed);
         let journaled = unsynced.write_journal(&self.directory);
-        if let (Ok(Journaled::AndSwitched), Some(checkpointer)) = (&journaled, &self.checkpointer) {
-            checkpointer.submit(());
-        }
-        self.directory.fail_on_error(journaled.and_then(|_| unsynced.sync(&self.directory)));
+        self.directory.fail_on_error(journaled.and_then(|frame_bytes| {
+            self.pace_checkpoint(frame_bytes.max(unsynced.bytes as u64));
+            unsynced.sync(&self.directory)
+        }));
         self.syncing_bytes.store(0, Ordering::Relaxed);
         unsynced.report(&self.directory);
+    }
+
+    fn pace_checkpoint(&self, committed_bytes: u64) {
+        if let Some(checkpointer) = &self.checkpointer
+            && self.directory.journal.note_commit(committed_bytes)
+        {
+            checkpointer.submit(());
+        }
     }
 }
 
@@ -220,12 +233,12 @@ impl UnsyncedLog {
 }
 
 impl Unsynced {
-    /// Writes the frame for the logs that were planned for the journal. If the disk or the journal has become full
-    /// since the plan, those logs sync their files.
-    fn write_journal(&mut self, directory: &Directory) -> Result<Journaled, StorageError> {
+    /// Writes the frame for the logs that were planned for the journal, and returns its size. If the disk or the
+    /// journal has become full since the plan, those logs sync their files.
+    fn write_journal(&mut self, directory: &Directory) -> Result<u64, StorageError> {
         let writes =
             || self.logs.values().filter_map(|one| Some((&one.log, one.journal.as_ref()?)));
-        let mut journaled = Journaled::No;
+        let mut frame_bytes = None;
         let mut has_frame = writes().next().is_some() && !directory.is_offline();
         if Planted::AckBeforeSync.is_here() {
             has_frame = false;
@@ -233,12 +246,12 @@ impl Unsynced {
         if has_frame {
             let entries = writes().flat_map(|(log, writes)| writes.entries(log)).collect();
             let logs = writes().map(|(log, writes)| writes.journaled(log)).collect();
-            journaled = directory.journal.write(directory, entries, logs)?;
+            frame_bytes = directory.journal.write(directory, entries, logs)?;
         }
-        if journaled == Journaled::No {
+        if frame_bytes.is_none() {
             self.logs.values_mut().for_each(|unsynced| unsynced.journal = None);
         }
-        Ok(journaled)
+        Ok(frame_bytes.unwrap_or(0))
     }
 
     fn is_empty(&self) -> bool {

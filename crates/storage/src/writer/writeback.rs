@@ -1,7 +1,8 @@
 //! Has written batches go to the disk at an even pace, and keeps replicated ones from filling the page cache.
 //!
-//! Under page-cache durability, the kernel by itself gathers gigabytes and then fills the disk's queue. Appends wait behind that queue
-//! whenever the file system must read, and so do syncs of the metadata. So `log-writeback` begins to write
+//! No commit syncs a segment under page-cache durability, or while its batches go through the journal. The kernel or a
+//! checkpoint would gather such batches, and then fill the disk's queue. Commits wait behind that queue, and so do
+//! syncs of the metadata. So `log-writeback` begins to write
 //! each range soon, and keeps little under way. If it falls behind, the kernel writes the rest.
 //!
 //! Consumers read from leaders, so only one replica of a partition is worth caching. But the page
