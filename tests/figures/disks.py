@@ -10,12 +10,13 @@
                      2 producers as fast as they can, with Java's batches of 16 KiB, on 12 partitions and on --partitions
     flood-256k       the same with batches of 256 KiB on 12 partitions
     metadata         a setting of a topic is changed 200 times, one change after the other
-    restart          a broker is killed after keyed-many has filled its journal, and is started again
+    restart          a broker is killed after keyed-many has filled its journal, and is started with an empty page cache
 
 Other records have 1 KiB. With the default of --seconds, each load on many partitions fills three files of the journal, so that
 it meets their checkpoints. A load fails if it does not hold its rate, or if an ISR of Millrace shrinks.
+Kafka and the older Millrace get a remark instead, and their figures are shown.
 """
-import re, signal, statistics, struct, time, urllib.request
+import os, re, signal, statistics, struct, time, urllib.request
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -65,6 +66,8 @@ class Watched(Cluster):
 
     def __init__(self, system: System, folder: str) -> None:
         self.metrics_ports = {node: free_port() for node in range(1, self.size + 1) if system.product == "millrace"}
+        # Kafka and the older Millrace are only there for comparison.
+        self.is_peer = system.product != "millrace" or bool(system.binary)
         super().__init__(system, folder)
 
     def settings_of(self, node: int) -> dict[str, object]:
@@ -102,7 +105,10 @@ def measure(load: Load, run: Run) -> None:
         has_shrunk = cluster.isr_shrinks() > shrinks
     rate = result["records_per_second"]
     if has_shrunk or rate < load.rate * HELD_SHARE:
-        raise Failed("an ISR has shrunk" if has_shrunk else f"it reached only {rate:,.0f} records/s")
+        problem = "an ISR has shrunk" if has_shrunk else f"it reached only {rate:,.0f} records/s"
+        if not cluster.is_peer:
+            raise Failed(problem)
+        run.remark(f"{load.name} does not count, since {problem}")
     flood = {"records/s": rate, "broker CPU a record, µs": cost.cores * 1e6 / rate}
     run.note(load.name, (latency_figures(result, cost) if load.rate else flood) | disks, cost)
 
@@ -127,6 +133,13 @@ def metadata(run: Run) -> None:
         run.note("metadata", {"p50, ms": statistics.median(times), "p99, ms": statistics.quantiles(times, n=100)[-1]})
 
 
+def drop_from_cache(folder: Path) -> None:
+    os.sync()
+    for path in filter(Path.is_file, folder.rglob("*")):
+        with path.open() as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def restart(run: Run) -> None:
     cluster, controller = run.cluster, run.cluster.controller()
     victim = next(broker for node, broker in cluster.nodes.items() if node != controller)
@@ -135,6 +148,7 @@ def restart(run: Run) -> None:
         victim.end(signal.SIGKILL)
         journal = sum(file.stat().st_size for file in Path(victim.data).glob("millrace.journal.*"))
         wait("the broker has left the cluster", lambda: cluster.nodes[controller].metadata(topic)[0] < cluster.size)
+        drop_from_cache(Path(victim.data))
         began = time.monotonic()
         cluster.heal()
         run.note("restart", {"until all replicas are in sync, s": time.monotonic() - began, "journal, MiB": journal / 2**20})
