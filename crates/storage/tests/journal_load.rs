@@ -74,9 +74,9 @@ fn medium_batches_share_one_sync_and_a_large_round_is_written_once() {
     simulate(async {
         let machine = Machine::start(SimDisk::new(1), 6, 16 << 20).await;
         machine.warm_up().await;
-        assert_eq!(machine.syncs_of_round(6, 100_000).await, 1);
+        assert_eq!(machine.syncs_of_round(6, 80_000).await, 1);
         machine.assert_survives_power_cut().await;
-        assert_eq!(machine.syncs_of_round(6, 300_000).await, 6);
+        assert_eq!(machine.syncs_of_round(6, 100_000).await, 6);
         machine.assert_survives_power_cut().await;
     });
 }
@@ -117,14 +117,15 @@ fn rounds_that_are_too_large_for_the_rest_of_a_file_get_the_journal_back() {
 }
 
 #[test]
-fn frames_pass_by_the_page_cache_only_on_a_file_system_that_suits_that() {
+fn large_frames_pass_by_the_page_cache_only_on_a_file_system_that_suits_that() {
     for suits_direct_writes in [true, false] {
         simulate(async {
             let sim = SimDisk::new(1);
             sim.set_suits_direct_writes(suits_direct_writes);
             let machine = Machine::start(sim, 2, 16 << 20).await;
             machine.warm_up().await;
-            assert_eq!(machine.syncs_of_round(2, 20).await, 1);
+            assert_eq!(machine.sim.uncached_writes(), 0);
+            assert_eq!(machine.syncs_of_round(2, 70_000).await, 1);
             assert_eq!(machine.sim.uncached_writes() > 0, suits_direct_writes);
         });
     }

@@ -2,9 +2,6 @@
 //!
 //! The sync of an append must also commit the file system's own journal, which takes two more round trips to the
 //! disk than the sync of an overwrite. So a file grows in steps of zeros, and most frames overwrite those.
-//!
-//! Only a start reads the file, so its writes pass by the page cache where the file system suits that. This saves CPU
-//! and memory.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +19,16 @@ const GROWTH_FRAMES: u64 = 32;
 /// The most zeros that a file grows by at a time, and that a cleared file keeps.
 const MAX_GROWTH_BYTES: u64 = 1 << 20;
 
-/// A frame of this size gets no zeros. Such frames soon fill the file, which is overwritten from then on.
+/// A frame of this size passes by the page cache, which saves CPU and memory. It gets no zeros: such frames soon fill
+/// the file, which is overwritten from then on.
 const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 pub(super) struct JournalFile {
     name: &'static str,
     /// The size at which the file is full.
     capacity: u64,
-    /// Writes pass by the page cache.
-    is_direct: bool,
+    /// The file system suits writes that pass by the page cache.
+    suits_direct_writes: bool,
     /// `None` while the file does not exist.
     file: Option<NamedFile>,
     length: u64,
@@ -53,12 +51,16 @@ pub(super) enum Afterwards {
 }
 
 impl JournalFile {
-    pub(super) fn missing(name: &'static str, capacity: u64, is_direct: bool) -> JournalFile {
+    pub(super) fn missing(
+        name: &'static str,
+        capacity: u64,
+        suits_direct_writes: bool,
+    ) -> JournalFile {
         let logs = BTreeMap::new();
         JournalFile {
             name,
             capacity,
-            is_direct,
+            suits_direct_writes,
             file: None,
             length: 0,
             position: 0,
@@ -93,7 +95,12 @@ impl JournalFile {
             frame.extend(zeros(growth));
             length += growth;
         }
-        write(file, &frame, self.position, self.is_direct)?;
+        let written = if self.suits_direct_writes && bytes >= LARGE_FRAME_BYTES {
+            file.handle.write_uncached(&frame, self.position)
+        } else {
+            file.handle.write_at(&frame, self.position)
+        };
+        written.doing("writing", &file.path)?;
         self.length = length;
         // The frame may be lost even if the error says only that the disk is full.
         file.sync().inspect_err(|error| directory.fail(error))?;
@@ -116,8 +123,9 @@ impl JournalFile {
         self.length = self.length.min(length);
         let mut freed = file.set_len(self.length);
         if then == Afterwards::Clear {
-            freed = freed
-                .and_then(|()| write(file, &Vec::from_iter(zeros(self.length)), 0, self.is_direct));
+            let zeros = Vec::from_iter(zeros(self.length));
+            freed =
+                freed.and_then(|()| file.handle.write_at(&zeros, 0).doing("writing", &file.path));
             freed = freed.and_then(|()| file.sync());
             self.has_frames = freed.is_err();
         }
@@ -130,18 +138,4 @@ impl JournalFile {
             freed => freed,
         }
     }
-}
-
-fn write(
-    file: &NamedFile,
-    parts: &[Bytes],
-    position: u64,
-    is_direct: bool,
-) -> Result<(), StorageError> {
-    let written = if is_direct {
-        file.handle.write_uncached(parts, position)
-    } else {
-        file.handle.write_at(parts, position)
-    };
-    written.doing("writing", &file.path)
 }

@@ -133,7 +133,7 @@ impl Writer {
         let room = directory.journal.room(space::spare_bytes(directory));
         let offer = Offer {
             journal_bytes: usize::try_from(room).unwrap_or(usize::MAX),
-            waiting_bytes: self.syncs.waiting_bytes(),
+            waiting: self.syncs.waiting(),
             allows_direct_writes: directory.allows_direct_writes,
             is_encrypted: directory.is_encrypted,
         };

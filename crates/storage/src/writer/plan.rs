@@ -11,12 +11,17 @@
 
 use millrace_model::Durability;
 
-/// A log with this many bytes in a round is *large*: a second copy takes as much of the disk as a further request.
-const LARGE_BYTES: usize = 64 << 10;
+/// The sync of one file takes as much of a network disk as a second copy of this many bytes. A log with at least this
+/// many bytes in a round is *large*.
+const FILE_SYNC_BYTES: usize = 64 << 10;
 
-/// The journal takes the large logs of a commit too, up to this size together. A network disk transfers that in the time
-/// of the round trips that file syncs would add. Under a heavier load commits grow beyond it, and are written only once.
-const MOST_JOURNALED_LARGE_BYTES: usize = 1 << 20;
+/// The same for the further round trips of file syncs, which all files share. With a higher number, a disk whose
+/// bandwidth is nearly used up would be slower through the journal than without it.
+const ROUND_TRIPS_BYTES: usize = 128 << 10;
+
+/// The journal takes no large log in a commit beyond this size. Otherwise many small logs would cause a flood on a
+/// few others to be written twice.
+const MOST_BYTES_WITH_LARGE_LOGS: usize = 1 << 20;
 
 /// If a round syncs files anyway, the journal saves no time, and must save at least this many file syncs.
 const LEAST_JOURNALED_BESIDE_FILES: usize = 8;
@@ -30,12 +35,19 @@ const LEAST_DIRECT_BYTES: usize = 256 << 10;
 pub(super) struct Offer {
     /// The most bytes that the journal can take; 0 if the directory has none.
     pub(super) journal_bytes: usize,
-    /// Bytes of earlier rounds that will be in the same group commit, because they were written while another one ran.
-    pub(super) waiting_bytes: usize,
+    /// The earlier rounds that will be in the same group commit, because they were written while another one ran.
+    pub(super) waiting: CommitSize,
     /// The file system suits direct writes, and consumers do not read from followers.
     pub(super) allows_direct_writes: bool,
     /// No file may show the plain batches.
     pub(super) is_encrypted: bool,
+}
+
+/// What a group commit has to make durable.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CommitSize {
+    pub(super) logs: usize,
+    pub(super) bytes: usize,
 }
 
 /// What one log brings to a round.
@@ -107,10 +119,14 @@ pub(super) enum SyncWay {
 
 /// The plan for each log of a round, in the order of the `demands`.
 pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
-    let large = demands.iter().filter(|demand| demand.may_use_journal() && demand.is_large());
-    let large_bytes: usize = large.map(|demand| demand.bytes).sum();
-    let syncs_files = demands.iter().any(|demand| demand.needs_sync() && !demand.may_use_journal())
-        || large_bytes > MOST_JOURNALED_LARGE_BYTES.saturating_sub(offer.waiting_bytes);
+    let synced = || demands.iter().filter(|demand| demand.needs_sync());
+    let commit = CommitSize {
+        logs: offer.waiting.logs + synced().count(),
+        bytes: offer.waiting.bytes + synced().map(|demand| demand.bytes).sum::<usize>(),
+    };
+    let syncs_files = synced().any(|demand| {
+        !demand.may_use_journal() || (demand.is_large() && !commit.is_quicker_written_twice())
+    });
     let suits_journal =
         |demand: &Demand| demand.may_use_journal() && !(syncs_files && demand.is_large());
     let suited = || demands.iter().filter(|demand| suits_journal(demand));
@@ -125,6 +141,13 @@ pub(super) fn plan_round(offer: Offer, demands: &[Demand]) -> Vec<LogPlan> {
         LogPlan { first: demand.first_sync(), write: demand.write_way(offer, sync), sync }
     };
     demands.iter().map(plan).collect()
+}
+
+impl CommitSize {
+    fn is_quicker_written_twice(self) -> bool {
+        let saved_bytes = ROUND_TRIPS_BYTES + self.logs * FILE_SYNC_BYTES;
+        self.bytes <= saved_bytes.min(MOST_BYTES_WITH_LARGE_LOGS)
+    }
 }
 
 impl LogPlan {
@@ -149,7 +172,7 @@ impl Demand {
     }
 
     fn is_large(&self) -> bool {
-        self.bytes >= LARGE_BYTES
+        self.bytes >= FILE_SYNC_BYTES
     }
 
     fn first_sync(&self) -> FirstSync {
@@ -182,7 +205,7 @@ mod tests {
 
     const OFFER: Offer = Offer {
         journal_bytes: 8 << 20,
-        waiting_bytes: 0,
+        waiting: CommitSize { logs: 0, bytes: 0 },
         allows_direct_writes: true,
         is_encrypted: false,
     };
@@ -194,8 +217,9 @@ mod tests {
         is_new: false,
         change: Change::OnlyBatches,
     };
-    const MEDIUM: Demand = Demand { bytes: MOST_JOURNALED_LARGE_BYTES / 4, ..SMALL };
-    const LARGE: Demand = Demand { bytes: MOST_JOURNALED_LARGE_BYTES + 1, ..SMALL };
+    const MEDIUM: Demand = Demand { bytes: 2 * FILE_SYNC_BYTES, ..SMALL };
+    const LARGE: Demand = Demand { bytes: LEAST_DIRECT_BYTES, ..SMALL };
+    const HUGE: Demand = Demand { bytes: MOST_BYTES_WITH_LARGE_LOGS, ..SMALL };
     const RELAXED: Demand = Demand { durability: Durability::PageCache, ..LARGE };
 
     fn syncs(offer: Offer, demands: &[Demand]) -> Vec<SyncWay> {
@@ -226,19 +250,20 @@ mod tests {
 
     #[test]
     fn the_journal_takes_large_logs_while_that_saves_time() {
-        assert_eq!(syncs(OFFER, &[MEDIUM; 4]), [Journal; 4]);
-        assert_eq!(syncs(OFFER, &[MEDIUM; 5]), [Files; 5]);
+        assert_eq!(syncs(OFFER, &[MEDIUM; 2]), [Journal; 2]);
+        assert_eq!(syncs(OFFER, &[MEDIUM; 3]), [Files; 3]);
+        assert_eq!(syncs(OFFER, &[LARGE, SMALL, SMALL]), [Journal; 3]);
         assert_eq!(syncs(OFFER, &[MEDIUM, Demand { is_new: true, ..SMALL }]), [Files; 2]);
-        let nearly_large = Demand { bytes: LARGE_BYTES - 1, ..SMALL };
+        let nearly_large = Demand { bytes: FILE_SYNC_BYTES - 1, ..SMALL };
         assert_eq!(syncs(OFFER, &[nearly_large; 100]), [Journal; 100]);
     }
 
     #[test]
     fn rounds_that_share_a_commit_share_its_limit_for_large_logs() {
-        let behind = |waiting_bytes| Offer { waiting_bytes, ..OFFER };
-        assert_eq!(syncs(behind(3 * MEDIUM.bytes), &[MEDIUM]), [Journal]);
-        assert_eq!(syncs(behind(4 * MEDIUM.bytes), &[MEDIUM]), [Files]);
-        assert_eq!(syncs(behind(LARGE.bytes), &[SMALL]), [Journal]);
+        let behind = |logs, bytes| Offer { waiting: CommitSize { logs, bytes }, ..OFFER };
+        assert_eq!(syncs(behind(1, MEDIUM.bytes), &[MEDIUM]), [Journal]);
+        assert_eq!(syncs(behind(2, 2 * MEDIUM.bytes), &[MEDIUM]), [Files]);
+        assert_eq!(syncs(behind(1, HUGE.bytes), &[SMALL]), [Journal]);
     }
 
     #[test]
@@ -249,8 +274,8 @@ mod tests {
 
     #[test]
     fn beside_file_syncs_the_journal_takes_only_many_logs() {
-        assert_eq!(syncs(OFFER, &[LARGE, SMALL, SMALL]), [Files; 3]);
-        let many = [&[LARGE][..], &[SMALL; LEAST_JOURNALED_BESIDE_FILES]].concat();
+        assert_eq!(syncs(OFFER, &[HUGE, SMALL, SMALL]), [Files; 3]);
+        let many = [&[HUGE][..], &[SMALL; LEAST_JOURNALED_BESIDE_FILES]].concat();
         assert_eq!(syncs(OFFER, &many)[..2], [Files, Journal]);
     }
 
@@ -266,14 +291,14 @@ mod tests {
     fn the_journal_of_an_encrypted_directory_gets_ciphertext() {
         let offer = Offer { is_encrypted: true, ..OFFER };
         assert_eq!(plan_round(offer, &[SMALL])[0].write, WriteWay::KeepingCiphertext);
-        assert_eq!(plan_round(offer, &[SMALL, LARGE])[0].write, WriteWay::Cached);
+        assert_eq!(plan_round(offer, &[SMALL, HUGE])[0].write, WriteWay::Cached);
     }
 
     #[test]
     fn only_large_synced_writes_of_followers_are_direct() {
         assert_eq!(alone(LARGE).write, WriteWay::Direct);
         assert_eq!(alone(RELAXED).write, WriteWay::Cached);
-        assert_eq!(alone(MEDIUM).write, WriteWay::Cached);
+        assert_eq!(plan_round(OFFER, &[LARGE, SMALL, SMALL])[0].write, WriteWay::Cached);
         assert_eq!(alone(SMALL).write, WriteWay::Cached);
         assert_eq!(alone(Demand { is_followed: false, ..LARGE }).write, WriteWay::Cached);
         let offer = Offer { allows_direct_writes: false, ..OFFER };

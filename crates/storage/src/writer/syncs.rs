@@ -15,6 +15,7 @@ use millrace_host::{Mutex, Worker};
 use millrace_model::{Offset, Planted};
 use tokio::time::Instant;
 
+use super::plan::CommitSize;
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::file_syncs::FileSyncs;
@@ -130,9 +131,10 @@ impl Syncs {
         }
     }
 
-    /// The bytes of the rounds that wait for the next group commit.
-    pub(super) fn waiting_bytes(&self) -> usize {
-        self.shared.waiting.lock().bytes
+    /// The rounds that wait for the next group commit.
+    pub(super) fn waiting(&self) -> CommitSize {
+        let waiting = self.shared.waiting.lock();
+        CommitSize { logs: waiting.logs.len(), bytes: waiting.bytes }
     }
 
     /// Returns when all rounds are synced and reported, or the directory is offline. Until the next
