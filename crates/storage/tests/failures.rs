@@ -168,8 +168,8 @@ async fn a_group_of_appends_shares_its_syncs() {
         logs.push(log);
     }
     pause().await;
-    // 1,000 batches are too many for the journal. Its first write also syncs its name.
-    let large = [(1, 1_000, 1), (3, 1_000, 3), (12, 1_000, 12)];
+    // 2,000 batches are too many for the journal. Its first write also syncs its name.
+    let large = [(1, 2_000, 1), (3, 2_000, 3), (12, 2_000, 12)];
     let small = [(1, 100, 2), (3, 100, 1), (12, 100, 1)];
     for (busy, batches, most) in large.into_iter().chain(small) {
         let syncs = sim.syncs();
