@@ -5,7 +5,7 @@
 //! puts the bytes back into the segments.
 //!
 //! The journal has two files. When one is full, commits go on in the other one, and a *journal checkpoint* syncs the
-//! segments of the full one, [a few at a time](pace). That file is then overwritten from its beginning, so that a sync
+//! segments of the full one, a few at a time. That file is then overwritten from its beginning, so that a sync
 //! changes no metadata.
 //!
 //! **Invariants**

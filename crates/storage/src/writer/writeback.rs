@@ -2,8 +2,8 @@
 //!
 //! No commit syncs a segment under page-cache durability, or while its batches go through the journal. The kernel or a
 //! checkpoint would gather such batches, and then fill the disk's queue. Commits wait behind that queue, and so do
-//! syncs of the metadata. So `log-writeback` begins to write
-//! each range soon, and keeps little under way. If it falls behind, the kernel writes the rest.
+//! syncs of the metadata. So `log-writeback` begins to write each range soon, and keeps little under way. If it falls
+//! behind, the kernel writes the rest.
 //!
 //! Consumers read from leaders, so only one replica of a partition is worth caching. But the page
 //! cache keeps what was written last. So the newest replicated bytes stay cached, and older ones
