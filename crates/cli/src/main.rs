@@ -12,7 +12,6 @@ mod dev;
 mod development_build;
 mod encryption;
 mod entrypoint;
-mod export;
 mod format;
 mod gateway_alone;
 mod gateways;
@@ -208,7 +207,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Format(args) => block_on(Box::pin(async { format::run(args) })),
         Command::RandomUuid(output) => block_on(Box::pin(async move { random_uuid::run(output) })),
         Command::Dev(args) => block_on(Box::pin(dev::run(args))),
-        Command::Storage(args) => block_on(Box::pin(storage::run(args))),
+        Command::Storage(args) => block_on(Box::pin(async { storage::run(args) })),
         Command::DumpLog(args) => args.run(dump_log::run),
         Command::MetadataShell(args) => args.run(shell::run),
         Command::Tool(tool) => match tool.recovery() {

@@ -9,11 +9,9 @@ use clap::{ArgAction, Args};
 use millrace_config::Config;
 use millrace_data_path::telemetry::logging;
 use millrace_host::network::is_loopback;
-use millrace_host::{Backoff, Capacity, Disk, log_group};
+use millrace_host::{Backoff, Capacity, log_group};
 use millrace_model::BrokerId;
-use millrace_offline::export::Directories;
 use millrace_server::broker::encryption::check_without_keys;
-use millrace_server::broker::format;
 use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -95,13 +93,6 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
     let metadata = config.metadata_log_dir.clone();
     let _while_starting = encryption::hold_node(&metadata)?;
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
-    let directories = directories(&config);
-    let disk = host.disk.clone();
-    cancel_export(
-        &directories,
-        &*disk,
-        "the node did not shut down cleanly; run the command again",
-    );
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     // A first start has only now made the directory.
@@ -131,19 +122,13 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
     }
     tracing::info!("stopping");
     systemd::notify("STOPPING=1\nSTATUS=stopping");
-    if broker.node().image().numbers_erasures() {
-        cancel_export(&directories, &*disk, "the upgrade is finalized");
-    }
     tokio::select! {
         biased;
         () = broker.stop() => tracing::info!("stopped"),
         // A second interrupt ends the node at once.
-        _ = interrupted.recv() => {
-            tracing::warn!("stopped at once");
-            return Ok(());
-        }
+        _ = interrupted.recv() => tracing::warn!("stopped at once"),
     }
-    directories.complete(&*disk)
+    Ok(())
 }
 
 /// Tells the operator and systemd how far the node has started, and returns the reason if the node fails.
@@ -179,21 +164,6 @@ fn announce(node: BrokerId, is_broker: bool) {
         tracing::info!("[KafkaServer id={node}] started (kafka.server.KafkaServer)");
     }
     tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
-}
-
-/// The directories of a node.
-pub fn directories(config: &Config) -> Directories {
-    let logs = if config.is_broker { config.log_dirs.clone() } else { Vec::new() };
-    Directories { logs, all: format::directories(config) }
-}
-
-/// Withdraws a requested export, so that no later shutdown follows it by surprise.
-fn cancel_export(directories: &Directories, disk: &dyn Disk, why: &str) {
-    match directories.cancel_request(disk) {
-        Ok(false) => {}
-        Ok(true) => tracing::warn!(why, "cancelled the requested export for release 0.4.0"),
-        Err(error) => tracing::error!(%error, "cannot cancel the requested export"),
-    }
 }
 
 /// Raises the limit of open files to the most that the system allows. The budgets count on that.

@@ -9,7 +9,7 @@ use millrace_offline::convert::Form;
 use millrace_offline::directories;
 use millrace_tools::commands::features::releases;
 
-use crate::{encryption, export, format, node_config, random_uuid};
+use crate::{encryption, format, node_config, random_uuid};
 
 /// Prepare or examine the directories of a node.
 #[derive(Args, Debug)]
@@ -42,12 +42,6 @@ enum Action {
         #[arg(short, long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Prepare the directories of a node for a downgrade to release 0.4.0
-    Export {
-        /// The properties of the node
-        #[arg(short, long, value_name = "FILE")]
-        config: PathBuf,
-    },
     /// Print the feature levels of a release of Kafka
     VersionMapping {
         /// The release; the newest by default
@@ -64,8 +58,8 @@ enum Action {
     RandomUuid,
 }
 
-/// Runs `millrace storage`.
-pub async fn run(StorageArgs { action, output }: StorageArgs) -> Result<(), Failure> {
+/// Runs `millrace storage`. Needs a runtime.
+pub fn run(StorageArgs { action, output }: StorageArgs) -> Result<(), Failure> {
     match action {
         Action::Info { config } => {
             let (config, _) = node_config::load(Some(&config), &[])?;
@@ -75,7 +69,6 @@ pub async fn run(StorageArgs { action, output }: StorageArgs) -> Result<(), Fail
         Action::Format(options) => format::run(format::FormatArgs { options, output }),
         Action::Encrypt { config } => encryption::convert(&config, Form::Encrypted, output),
         Action::Decrypt { config } => encryption::convert(&config, Form::Plain, output),
-        Action::Export { config } => export::run(&config, output).await,
         Action::VersionMapping { release_version } => {
             releases::version_mapping(release_version.as_deref(), output)
         }

@@ -1,7 +1,7 @@
 //! The commands that read a node's files and need no cluster: [`dump_log`], [`shell`] and
 //! [`directories`]. They read the files of Millrace and those of Kafka.
 //!
-//! **Only [`convert`], [`export`] and [`recover`] write or lock a file**, so the others are safe beside a running node.
+//! **Only [`convert`] and [`recover`] write or lock a file**, so the others are safe beside a running node.
 //! Millrace's metadata records get the names and fields of Kafka's in `metadata_record`, and all
 //! that prints them knows only this one form.
 
@@ -17,7 +17,6 @@ macro_rules! object {
 pub mod convert;
 pub mod directories;
 pub mod dump_log;
-pub mod export;
 mod files;
 pub mod keys;
 mod metadata_record;

@@ -64,7 +64,7 @@ fn of_joptsimple(error: &Error) -> Option<String> {
 }
 
 /// The actions that Kafka's tools lack. An error in Kafka's words lists only Kafka's actions.
-const OWN_ACTIONS: &[&str] = &["encrypt", "decrypt", "export"];
+const OWN_ACTIONS: &[&str] = &["encrypt", "decrypt"];
 
 fn of_argparse4j(error: &Error, verb: &clap::Command) -> Option<String> {
     let name = option(error, ContextKind::InvalidArg);

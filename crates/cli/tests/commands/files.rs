@@ -1,9 +1,8 @@
 //! `dump-log`, `metadata-shell` and `storage` on the files of a running node.
 
-use millrace_testkit::Process;
 use serde_json::Value;
 
-use crate::{MINUTE, Node, shell};
+use crate::Node;
 
 const SHELL: &str = "millrace metadata-shell -s data";
 const METADATA: &str = "data/__millrace_metadata";
@@ -64,7 +63,6 @@ fn records_for_many_partitions_are_shown() {
     let alter = "millrace configs --bootstrap-server $SERVER --alter";
     let fill = format!(
         "millrace topics --bootstrap-server $SERVER --create --topic t --partitions 3 &&
-         millrace features --bootstrap-server $SERVER upgrade --feature millrace.records.version=4 &&
          {alter} --broker-defaults --add-config millrace.durability=page-cache &&
          {alter} --topic t --add-config millrace.durability=fsync"
     );
@@ -91,43 +89,4 @@ fn the_files_of_the_metadata_are_read_from_a_checkpoint_on() {
     );
     let dump = "millrace dump-log --cluster-metadata-decoder --files copy.checkpoint";
     node.check(dump, 0, &["Snapshot end offset: ", "FEATURE_LEVEL_RECORD"]);
-}
-
-#[test]
-fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped_until_it_is_finalized() {
-    let level = "--release-version 4.0";
-    let mut node = Node::launch_formatted(1, &[millrace_testkit::ports::free()], "", level);
-    node.wait_logged("Kafka Server started");
-    let fill = "millrace topics --bootstrap-server $SERVER --create --topic t &&
-        echo kept | millrace produce --bootstrap-server $SERVER --topic t";
-    node.check(fill, 0, &[]);
-    let export = "millrace storage export -c server.properties";
-    let is_exported = "cd data && test -e .millrace-runs -a -e t-0/partition.metadata &&
-        test -z \"$(find . -name 'millrace.*' -o -name manifest -o -name export-requested)\"";
-    let start_and_read = |node: &mut Node| {
-        let folder = node.folder.path();
-        let line = "exec millrace start server.properties";
-        node.process = Process::start(shell(folder, "", line), &folder.join("log"));
-        node.wait_health(0);
-        let read = "millrace consume --bootstrap-server $SERVER --topic t --from-beginning --max-messages 1";
-        node.check(read, 0, &["kept"]);
-    };
-
-    node.check(export, 0, &["at its next clean shutdown"]);
-    node.process.terminate(MINUTE);
-    node.check(is_exported, 0, &[]);
-    node.check(export, 0, &["exported already"]);
-    start_and_read(&mut node);
-
-    node.process.terminate(MINUTE);
-    node.check("test -e data/t-0/manifest", 0, &[]);
-    node.check(export, 0, &["The node is exported. Start it with release 0.4.0"]);
-    node.check(is_exported, 0, &[]);
-    start_and_read(&mut node);
-
-    node.check(export, 0, &["at its next clean shutdown"]);
-    node.check("millrace features --bootstrap-server $SERVER upgrade --all", 0, &[]);
-    node.process.terminate(MINUTE);
-    node.check("test -e data/t-0/manifest -a ! -e data/export-requested", 0, &[]);
-    node.check(export, 1, &["release 0.4.0 cannot join it any more"]);
 }
