@@ -46,8 +46,6 @@ pub(crate) struct StoreContext {
     pub(crate) tail_bytes: AtomicUsize,
     /// `producer.id.expiration.ms`.
     pub(crate) producer_expiration: Mutex<Duration>,
-    /// See [`crate::Store::enable_snapshot_tags`].
-    pub(crate) tags_snapshots: AtomicBool,
     /// See [`crate::Store::enable_encrypted_journals`].
     pub(crate) journals_ciphertext: AtomicBool,
     /// See [`crate::Store::keep_tiered_records`].

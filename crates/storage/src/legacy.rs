@@ -1,11 +1,10 @@
 //! The files of Kafka and of releases up to 0.4.0. No other module knows them.
 //!
 //! A start converts the files of a log directory into a replica table (`directory`), and each folder gets a manifest
-//! when it is first opened (`import`). The export goes the other way, so that a node can return to 0.4.0.
+//! when it is first opened (`import`).
 //! Each step writes the new files durably before it removes the old ones, and can be repeated after a crash.
 
 pub(crate) mod directory;
-pub(crate) mod export;
 pub(crate) mod import;
 mod marks;
 mod old_table;
@@ -15,11 +14,8 @@ use std::path::Path;
 
 use millrace_host::Disk;
 
-use crate::error::{IfExists, IoContext, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::names::{self, PARTITION_METADATA};
-
-/// If a log directory has this file, the next clean shutdown exports the directory for release 0.4.0.
-pub const EXPORT_REQUEST: &str = "export-requested";
 
 const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 const HIDDEN_PRODUCERS_COPY: &str = ".millrace-producers";
@@ -64,25 +60,6 @@ pub fn show_hidden_files(disk: &dyn Disk, directory: &Path) -> Result<(), Storag
         sync(disk, &folder)?;
     }
     Ok(())
-}
-
-/// Undoes [`show_hidden_files`], durably. That is the whole export of a directory without logs.
-pub fn hide_files(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
-    for (folder, name) in RENAMED {
-        let folder = directory.join(folder);
-        let visible = folder.join(format!("millrace.{name}"));
-        let renamed = disk.rename(&visible, &folder.join(format!(".millrace-{name}")));
-        if renamed.doing("renaming", &visible).if_exists()?.is_some() {
-            sync(disk, &folder)?;
-        }
-    }
-    Ok(())
-}
-
-/// Whether the logs of a directory are as 0.4.0 reads them: they are exported, or were never imported.
-pub fn is_exported(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {
-    Ok(!disk.exists(&directory.join(names::REPLICA_TABLE))
-        && !old_table::is_guard(disk, directory)?)
 }
 
 fn has_logs(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {

@@ -37,7 +37,6 @@ use crate::checkpoints;
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Directory, DirectoryHealth, ScrubStats, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
-use crate::legacy;
 use crate::log::{Log, LogMode};
 use crate::names::{self, DELETED_DIRECTORY, LogName, STRAY_DIRECTORY};
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
@@ -86,8 +85,6 @@ pub(crate) struct StoreInner {
     leaving: Mutex<BTreeMap<PartitionId, Leaving>>,
     /// The start found rows, which may be older than their folders.
     has_old_rows: bool,
-    /// See [`Store::enable_dormancy`].
-    allows_sleep: AtomicBool,
     /// The dormant logs that the scrub has opened.
     inspected: Mutex<BTreeMap<PartitionId, Weak<Log>>>,
     /// `millrace.scrub.bytes.per.second`.
@@ -180,12 +177,6 @@ impl Store {
         if before != span {
             self.logs().iter().for_each(|log| log.list(&[Duty::ProducerExpiry]));
         }
-    }
-
-    /// Makes the producer snapshots of this run name their log, so that no other log believes them. Releases
-    /// up to 0.3.0 take such a snapshot for damaged. A tag that exists is checked in any case.
-    pub fn enable_snapshot_tags(&self) {
-        self.0.context.tags_snapshots.store(true, Ordering::Relaxed);
     }
 
     /// Lets encrypted directories use their journals in this run. Release 0.5.0 deletes such a journal unread, so
@@ -479,36 +470,18 @@ impl StoreInner {
     }
 }
 
-/// Writes the last checkpoint and the record of a clean shutdown, and then the export if an operator has asked for it.
+/// Writes the last checkpoint and the record of a clean shutdown.
 fn mark_closed(
     directory: &Directory,
     logs: &[Arc<Log>],
     epoch: BrokerEpoch,
 ) -> Result<(), StorageError> {
     checkpoints::write_logs(directory, logs, false)?;
-    let is_exported =
-        directory.context.host.disk.exists(&directory.path.join(legacy::EXPORT_REQUEST));
     for log in logs {
-        if is_exported && log.state().keeps_evidence {
-            log.commit_change(|state| log.manifest_of(state))?;
-        }
         // Another process may own the folder soon, and a checkpoint may still be under way.
         log.folder().close();
     }
     // The next start must scan the logs that are not open again.
     let has_all_logs = directory.kept.lock().is_empty();
-    directory.close_table(has_all_logs.then_some(epoch))?;
-    if is_exported { export(directory, epoch) } else { Ok(()) }
-}
-
-/// Gives a closed directory the files of release 0.4.0.
-fn export(directory: &Directory, epoch: BrokerEpoch) -> Result<(), StorageError> {
-    let context = &directory.context;
-    let rows = directory.table.lock().behind(None).map(|(id, row)| (id, row.clone())).collect();
-    let closed = legacy::export::ClosedDirectory {
-        root: context.folder(&directory.path),
-        rows,
-        runs: &context.options.runs,
-    };
-    legacy::export::run(closed, epoch, context.host.clock.wall())
+    directory.close_table(has_all_logs.then_some(epoch))
 }

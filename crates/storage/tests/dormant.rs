@@ -66,8 +66,6 @@ impl Machine {
         options.cleaner.backoff = Duration::from_millis(300);
         options.reserve_bytes = Some(0);
         let (store, report) = Store::open(options).await.unwrap();
-        store.enable_dormancy();
-        store.enable_snapshot_tags();
         Machine { sim, host, told, store, report, paths }
     }
 
@@ -149,13 +147,12 @@ where
 }
 
 #[test]
-fn no_log_sleeps_until_the_owner_allows_it() {
+fn a_log_that_was_not_prepared_does_not_sleep() {
     simulate(async {
         let sim = SimDisk::new(1);
         let options = options(Path::new("/data"), sim_host(&sim, 1), Arc::default());
         let (store, _) = Store::open(options).await.unwrap();
         let log = store.create(id(0), &topic("t"), settings()).await.unwrap();
-        assert!(matches!(put_to_sleep(&store, &log).await, Err(SleepRefusal::Disabled)));
         assert!(store.try_sleep(&log).is_err());
         store.delete(id(0)).await.unwrap();
         store.close(BrokerEpoch(1)).await.unwrap();

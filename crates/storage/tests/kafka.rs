@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, Offset, PartitionId, Timestamp};
-use millrace_storage::legacy::EXPORT_REQUEST;
 use millrace_storage::{Log, LogSettings, RecoveryReport, Store, StoreOptions};
 
 use crate::support::*;
@@ -45,8 +44,8 @@ fn batches(partition: &str) -> Vec<u8> {
     own.flat_map(|(_, content)| content).collect()
 }
 
-const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
-const PARTITION_METADATA: &str = "partition.metadata";
+/// The bytes at the end of a producer snapshot that name its log. Kafka does not read them.
+const SNAPSHOT_TAG_BYTES: usize = 8;
 
 /// First offset, log end and number of producers of the fixture's partitions.
 const LOGS: [(&str, i64, i64, usize); 5] = [
@@ -58,11 +57,8 @@ const LOGS: [(&str, i64, i64, usize); 5] = [
 ];
 
 /// The content to compare. Kafka's producer snapshots have no order, so they are sorted and have no
-/// checksum. Text files have no white space at the end, where our checksum is.
+/// checksum.
 fn sorted(file: &str, content: &[u8]) -> Vec<Vec<u8>> {
-    if file.ends_with(LEADER_EPOCHS) || file.ends_with(PARTITION_METADATA) {
-        return vec![content.trim_ascii_end().to_vec()];
-    }
     if !file.ends_with(".snapshot") {
         return vec![content.to_vec()];
     }
@@ -175,7 +171,7 @@ async fn a_directory_of_a_killed_kafka_is_recovered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_batches_make_the_same_files_in_an_export() {
+async fn the_same_batches_make_the_same_files() {
     let dir = tempfile::tempdir().unwrap();
     let (_, store, _) = open(dir.path()).await;
     let files = fixture();
@@ -196,21 +192,26 @@ async fn the_same_batches_make_the_same_files_in_an_export() {
             log.append_as_follower(end, batch).unwrap();
         }
     }
-    fs::write(dir.path().join(EXPORT_REQUEST), "").unwrap();
     store.close(BrokerEpoch(14)).await.unwrap();
     for (name, index) in partitions {
         let partition = format!("{name}-{index}/");
         let mut wanted: Vec<&String> = files.keys().collect();
-        wanted.retain(|file| file.starts_with(&partition));
+        // The manifest has what Kafka keeps in its two text files.
+        wanted.retain(|file| file.starts_with(&format!("{partition}0")));
         for file in &wanted {
-            let made = fs::read(dir.path().join(file)).unwrap_or_default();
+            let mut made = fs::read(dir.path().join(file)).unwrap_or_default();
+            if file.ends_with(".snapshot") {
+                // Kafka's part is followed by a count of older batches for each producer.
+                let producers = u32::from_be_bytes(made[6..10].try_into().unwrap()) as usize;
+                made.truncate(made.len() - producers - SNAPSHOT_TAG_BYTES);
+            }
             let made = sorted(file, &made);
             let kafka = sorted(file, &files[*file]);
             assert_eq!(made, kafka, "{file}");
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
-        // Kafka writes no marks, and no checksums of indexes.
-        let made = made.filter(|file| !file.file_name().to_string_lossy().ends_with(".deleted"));
+        // Kafka writes no manifest, and no checksums of indexes.
+        let made = made.filter(|file| file.file_name() != "manifest");
         let is_checksum = |path: &Path| {
             path.extension()
                 .is_some_and(|end| end == "timecrc" || (name == "txn" && end == "txncrc"))
@@ -218,8 +219,6 @@ async fn the_same_batches_make_the_same_files_in_an_export() {
         let made = made.filter(|file| !is_checksum(&file.path())).count();
         assert_eq!(made, wanted.len(), "{partition}");
     }
-    let marker = fs::read(dir.path().join(".kafka_cleanshutdown")).unwrap();
-    assert_eq!(marker, files[".kafka_cleanshutdown"]);
 }
 
 /// Stock Kafka and Millrace leave the same records of the same log. It has batches with all codecs,

@@ -34,6 +34,7 @@ mod planted_bugs;
 mod races;
 mod replica;
 mod retention;
+mod samples;
 mod seal;
 mod set_aside;
 mod sick_disks;

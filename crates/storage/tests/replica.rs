@@ -193,8 +193,6 @@ async fn open(sim: &SimDisk, writer: Writer, starts: u64) -> Option<(Host, Store
     options.cleaner.backoff = Duration::from_millis(300);
     options.reserve_bytes = Some(0);
     let (store, report) = Store::open(options).await.ok()?;
-    store.enable_dormancy();
-    store.enable_snapshot_tags();
     Some((host, store, report))
 }
 

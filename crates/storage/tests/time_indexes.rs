@@ -1,15 +1,13 @@
 //! A wrong time index makes no search skip a record, and a right one saves reading the segment.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use millrace_host::disk::replace_file;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
-use millrace_storage::legacy::EXPORT_REQUEST;
 use millrace_storage::{Log, LogSettings};
 
 use crate::contradictions::remove_all;
 use crate::dormant::{A_WHILE, Machine, commit, settings};
+use crate::samples::{disk_with, last_state};
 use crate::seal::{Saved, put_back, save};
 use crate::support::*;
 
@@ -183,25 +181,13 @@ fn a_search_reads_no_early_batch_after_a_stop_a_crash_a_roll_or_a_truncation() {
 #[test]
 fn the_large_time_index_of_an_older_release_is_believed_but_for_one_wrong_entry() {
     simulate(async {
-        let machine = Machine::new().await;
-        let log = open(&machine, 0).await;
-        write(&log, time_of(1), VALUE_BYTES[0]).await;
-        // This batch lets the entry of offset 8 name a later one.
-        add(&log, time_of(8), VALUE_BYTES[0]);
-        close_segment(&log).await;
-        let request = Path::new("/data").join(EXPORT_REQUEST);
-        replace_file(&*machine.host.disk, &request, Default::default()).unwrap();
-        let go_back = |machine: &Machine| {
-            for part in [".timecrc", ".snapshot"] {
-                remove_all(machine, FOLDER, part);
-            }
-            let mut files = save(machine, FOLDER);
-            files.retain(|(path, _)| path.ends_with("00.timeindex"));
-            let entry = files[0].1.as_chunks_mut::<12>().0.iter_mut().find(|entry| entry[11] == 8);
-            entry.unwrap()[11] = BATCHES as u8;
-            put_back(machine, &files, "");
-        };
-        let machine = machine.restart(go_back).await.restart(|_| {}).await;
+        let mut files = last_state(include_str!("data/format-19-time-index.tsv"));
+        files.retain(|name, _| !name.ends_with(".timecrc") && !name.ends_with(".snapshot"));
+        // The batches are in order, but the last one has the timestamp of offset 8. So that entry can name it.
+        let index = files.get_mut("t-0/00000000000000000000.timeindex").unwrap();
+        let entry = index.as_chunks_mut::<12>().0.iter_mut().find(|entry| entry[11] == 8);
+        entry.unwrap()[11] = BATCHES as u8;
+        let machine = Machine::on(disk_with(&files, 1), &["/data"]).await.restart(|_| {}).await;
         let log = open(&machine, 0).await;
         damage_third_batch(&machine);
         assert_eq!(search(&log, time_of(9)).await, Some(9));

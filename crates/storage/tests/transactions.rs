@@ -51,7 +51,6 @@ impl Machine {
         options.default_settings = settings.clone();
         let (store, report) = reopen(&options).await;
         assert!(report.failed.is_empty(), "{report:?}");
-        store.enable_snapshot_tags();
         let log = store.create(partition(1, 0), &topic("t"), settings).await.unwrap();
         Machine { sim: sim.clone(), store, log }
     }

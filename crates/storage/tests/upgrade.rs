@@ -1,4 +1,4 @@
-//! The export for release 0.4.0 and the import of its files, also with a power cut at each change of the disk.
+//! The import of the files of release 0.4.0, also with a power cut at each change of the disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,13 +7,15 @@ use bytes::Bytes;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::disk::{OpenMode, read_file, replace_file};
 use millrace_model::{BrokerEpoch, LeaderEpoch, Matched, Offset};
-use millrace_storage::legacy::{self, EXPORT_REQUEST};
-use millrace_storage::{Presence, Store};
+use millrace_storage::{Presence, Store, legacy};
 
 use crate::dormant::{A_WHILE, Machine, commit, id, put_to_sleep, settings};
+use crate::samples::{disk_with, last_state, states};
 use crate::support::*;
 
 const DATA: &str = "/data";
+/// The logs of [`closed_disk`] in the format of 0.4.0.
+const SAMPLE: &str = include_str!("data/format-19.tsv");
 const LOGS: i32 = 6;
 /// These logs sleep.
 const DORMANT: [i32; 2] = [1, 2];
@@ -53,8 +55,8 @@ async fn contents(machine: &Machine) -> Vec<Content> {
 }
 
 /// A cleanly closed disk and its logs. They have several epochs, and some have gaps or deleted records.
-async fn closed_disk(seed: u64) -> (SimDisk, Vec<Content>) {
-    let sim = SimDisk::new(seed);
+async fn closed_disk() -> (SimDisk, Vec<Content>) {
+    let sim = SimDisk::new(0);
     let machine = Machine::on(sim.clone(), &[DATA]).await;
     // The number of batches, the offsets from one batch to the next, and the log start.
     let shapes = [(12, 3, 17), (12, 3, 20), (2, 3, 0), (9, 5, 0), (0, 3, 0), (3, 3, 9)];
@@ -80,6 +82,12 @@ async fn closed_disk(seed: u64) -> (SimDisk, Vec<Content>) {
     (sim, wanted)
 }
 
+/// A disk of release 0.4.0 and its logs.
+async fn old_disk(seed: u64) -> (SimDisk, Vec<Content>) {
+    let (_, wanted) = closed_disk().await;
+    (disk_with(&last_state(SAMPLE), seed), wanted)
+}
+
 fn write(sim: &SimDisk, name: &str, content: impl Into<Bytes>) {
     replace_file(&*sim.mount(), &Path::new(DATA).join(name), content.into()).unwrap();
 }
@@ -99,18 +107,6 @@ async fn start(sim: &SimDisk) -> Machine {
     Machine::on(sim.clone(), &[DATA]).await
 }
 
-/// Exports the disk, unless the power fails after so many changes. Returns whether it has not failed.
-async fn export(sim: &SimDisk, changes: Option<u64>) -> bool {
-    let machine = start(sim).await;
-    write(sim, EXPORT_REQUEST, "");
-    let crashes = sim.crashes();
-    changes.into_iter().for_each(|changes| sim.crash_after(changes));
-    let is_done = machine.store.close(BrokerEpoch(7)).await.is_ok() && sim.crashes() == crashes;
-    sim.crash();
-    assert!(is_done || changes.is_some());
-    is_done
-}
-
 /// Opens the store and wakes one log, until the power fails after so many changes. Returns whether it has not.
 async fn import(sim: &SimDisk, changes: u64) -> bool {
     let crashes = sim.crashes();
@@ -127,17 +123,6 @@ async fn import(sim: &SimDisk, changes: u64) -> bool {
     is_done
 }
 
-fn assert_exported(sim: &SimDisk) {
-    assert!(legacy::is_exported(&*sim.mount(), Path::new(DATA)).unwrap());
-    assert_eq!(read(sim, ".millrace-identity"), b"a copy");
-    let is_new = |name: &String| name.starts_with("millrace.") || name == EXPORT_REQUEST;
-    assert!(!names(sim, "").iter().any(is_new), "{:?}", names(sim, ""));
-    for names in (0..LOGS).map(|index| names(sim, &format!("t-{index}"))) {
-        let has = |wanted| names.iter().any(|name| name == wanted);
-        assert!(has("partition.metadata") && !has("manifest"), "{names:?}");
-    }
-}
-
 /// Starts, and finds the `wanted` logs, of which these sleep.
 async fn check(sim: &SimDisk, wanted: &[Content], dormant: &[i32]) {
     let machine = start(sim).await;
@@ -151,19 +136,9 @@ async fn check(sim: &SimDisk, wanted: &[Content], dormant: &[i32]) {
 }
 
 #[test]
-fn an_export_has_the_files_of_kafka_and_the_import_removes_them() {
+fn the_import_removes_the_old_files() {
     simulate(async {
-        let (sim, wanted) = closed_disk(0).await;
-        export(&sim, None).await;
-        assert_exported(&sim);
-        let words = |name| {
-            let text = String::from_utf8(read(&sim, name)).unwrap();
-            Vec::from_iter(text.lines().map(str::trim_end)).join(", ")
-        };
-        assert_eq!(words("log-start-offset-checkpoint"), "0, 2, t 0 17, t 5 9");
-        assert_eq!(words("t-3/leader-epoch-checkpoint"), "0, 3, 0 0, 2 20, 4 40");
-        assert_eq!(words(".kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":7}"#);
-
+        let (sim, wanted) = old_disk(0).await;
         let machine = start(&sim).await;
         assert_eq!(machine.report.clean_shutdown, Some(BrokerEpoch(7)));
         assert_eq!(machine.report.dormant, DORMANT.len());
@@ -180,34 +155,24 @@ fn an_export_has_the_files_of_kafka_and_the_import_removes_them() {
 }
 
 #[test]
-fn a_power_cut_during_the_export_loses_nothing() {
-    for seed in 0..4 {
-        simulate(async {
-            let (closed, wanted) = closed_disk(seed).await;
-            for changes in 0.. {
-                let sim = closed.synced_copy();
-                let is_done = export(&sim, Some(changes)).await;
-                check(&sim.synced_copy(), &wanted, &DORMANT).await;
-                export(&sim, None).await;
-                assert_exported(&sim);
-                check(&sim, &wanted, &DORMANT).await;
-                if is_done {
-                    assert!(changes > 40, "{changes}");
-                    break;
-                }
-            }
-        });
-    }
+fn a_directory_that_0_5_0_has_half_converted_to_the_old_format_loses_nothing() {
+    simulate(async {
+        let (_, wanted) = closed_disk().await;
+        let states = states(SAMPLE);
+        assert!(states.len() > 40, "{}", states.len());
+        for files in &states {
+            check(&disk_with(files, 0), &wanted, &DORMANT).await;
+        }
+    });
 }
 
 #[test]
 fn a_power_cut_during_the_import_loses_nothing() {
     for seed in 0..4 {
         simulate(async {
-            let (exported, wanted) = closed_disk(seed).await;
-            export(&exported, None).await;
+            let (old, wanted) = old_disk(seed).await;
             for changes in 0.. {
-                let sim = exported.synced_copy();
+                let sim = old.synced_copy();
                 let is_done = import(&sim, changes).await;
                 check(&sim, &wanted, &DORMANT[1..]).await;
                 if is_done {
@@ -220,45 +185,44 @@ fn a_power_cut_during_the_import_loses_nothing() {
 }
 
 #[test]
-fn a_doubt_of_the_old_release_outlasts_power_cuts_and_an_export() {
-    simulate(async {
-        let (exported, _) = closed_disk(0).await;
-        export(&exported, None).await;
-        write(&exported, "t-3/.millrace-unjudged.deleted", "");
-        for changes in 0.. {
-            let sim = exported.synced_copy();
-            let is_done = import(&sim, changes).await;
-            export(&sim, None).await;
-            assert!(
-                names(&sim, "t-3").iter().any(|name| name.starts_with(".millrace-mixed.")),
-                "{changes}"
-            );
-            let machine = start(&sim).await;
-            assert!(machine.wake(3).await.unwrap().is_unproven());
-            assert!(!machine.wake(0).await.unwrap().is_unproven());
-            sim.crash();
-            if is_done {
-                break;
+fn a_doubt_of_the_old_release_outlasts_power_cuts() {
+    for mark in [".millrace-unjudged.deleted", ".millrace-mixed.44.d5c14b36.deleted"] {
+        simulate(async {
+            let (old, _) = old_disk(0).await;
+            write(&old, &format!("t-3/{mark}"), "");
+            for changes in 0.. {
+                let sim = old.synced_copy();
+                let is_done = import(&sim, changes).await;
+                // The second start has only the files that the first one has written.
+                for _ in 0..2 {
+                    let machine = start(&sim).await;
+                    assert!(machine.wake(3).await.unwrap().is_unproven(), "{mark}, {changes}");
+                    assert!(!machine.wake(0).await.unwrap().is_unproven());
+                    machine.store.close(BrokerEpoch(7)).await.unwrap();
+                    sim.crash();
+                }
+                if is_done {
+                    break;
+                }
             }
-        }
-    });
+        });
+    }
 }
 
 #[test]
 fn a_compacted_segment_of_the_old_release_replaces_its_sources() {
     simulate(async {
-        let (exported, mut wanted) = closed_disk(0).await;
-        export(&exported, None).await;
-        let mut segments = names(&exported, "t-3");
+        let (old, mut wanted) = old_disk(0).await;
+        let mut segments = names(&old, "t-3");
         segments.retain(|name| name.ends_with(".log"));
         let first = format!("t-3/{}", segments[0]);
         let batch_bytes = Batch::default().bytes().len();
-        let swap = read(&exported, &first).split_off(batch_bytes);
-        write(&exported, &format!("{first}.swap"), swap);
-        write(&exported, "t-3/00000000000000000000.index.swap", "");
+        let swap = read(&old, &first).split_off(batch_bytes);
+        write(&old, &format!("{first}.swap"), swap);
+        write(&old, "t-3/00000000000000000000.index.swap", "");
         wanted[3].batches = wanted[3].batches.slice(batch_bytes..);
         for changes in 0.. {
-            let sim = exported.synced_copy();
+            let sim = old.synced_copy();
             let is_done = import(&sim, changes).await;
             check(&sim, &wanted, &[]).await;
             if is_done {
@@ -272,10 +236,9 @@ fn a_compacted_segment_of_the_old_release_replaces_its_sources() {
 #[test]
 fn epochs_come_from_the_batches_if_their_file_is_damaged_or_outdated() {
     simulate(async {
-        let (exported, wanted) = closed_disk(0).await;
-        export(&exported, None).await;
+        let (old, wanted) = old_disk(0).await;
         for content in ["0\n3\n0 0\n", "0\n1\n0 0\n"] {
-            let sim = exported.synced_copy();
+            let sim = old.synced_copy();
             write(&sim, "t-3/leader-epoch-checkpoint", content);
             check(&sim, &wanted, &DORMANT).await;
         }
@@ -285,8 +248,7 @@ fn epochs_come_from_the_batches_if_their_file_is_damaged_or_outdated() {
 #[test]
 fn a_missing_first_segment_does_not_move_the_log_start() {
     simulate(async {
-        let (sim, _) = closed_disk(0).await;
-        export(&sim, None).await;
+        let (sim, _) = old_disk(0).await;
         sim.mount().remove_file(Path::new("/data/t-3/00000000000000000000.log")).unwrap();
         let log = start(&sim).await.wake(3).await.unwrap();
         assert_eq!(log.bounds().log_start, Offset(0));
@@ -297,15 +259,16 @@ fn a_missing_first_segment_does_not_move_the_log_start() {
 #[test]
 fn a_hidden_file_wins_only_where_the_old_release_can_have_run() {
     simulate(async {
-        let (sim, _) = closed_disk(0).await;
-        let show = || legacy::show_hidden_files(&*sim.mount(), Path::new(DATA)).unwrap();
+        let (sim, _) = closed_disk().await;
+        let show =
+            |sim: &SimDisk| legacy::show_hidden_files(&*sim.mount(), Path::new(DATA)).unwrap();
         write(&sim, ".millrace-identity", "from a backup");
-        show();
+        show(&sim);
         assert_eq!(read(&sim, "millrace.identity"), b"a copy");
         assert!(sim.mount().open(Path::new("/data/.millrace-identity"), OpenMode::Read).is_err());
-        export(&sim, None).await;
+        let (sim, _) = old_disk(0).await;
         write(&sim, "millrace.identity", "outdated");
-        show();
+        show(&sim);
         assert_eq!(read(&sim, "millrace.identity"), b"a copy");
     });
 }

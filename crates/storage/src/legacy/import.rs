@@ -22,8 +22,6 @@ use crate::table::TableRow;
 
 /// Suffix of the files of a compacted segment while they replace the old ones.
 const SWAP: &str = ".swap";
-/// Suffix of the file by which formats 6 to 10 say where the segments of a log begin.
-const START: &str = ".start";
 /// Suffix of the file that says that the first segments of a log are missing.
 const MISSING: &str = ".missing";
 
@@ -89,7 +87,7 @@ pub(crate) fn remove_files(folder: &Folder, names: &BTreeSet<String>) -> Result<
     let is_old = |name: &&String| {
         name.starts_with(marks::PREFIX)
             || *name == LEADER_EPOCHS
-            || [START, MISSING].iter().any(|suffix| offset_in(name, suffix).is_some())
+            || offset_in(name, MISSING).is_some()
     };
     let mut old = names.iter().filter(is_old).chain(names.get(PARTITION_METADATA));
     old.try_for_each(|name| folder.remove(name))
@@ -202,9 +200,7 @@ impl OldFolder<'_> {
         // A mark without its segment may be from before the log began anew at a lower offset.
         let marked = marks::find_offset(&self.names, self.id, marks::START)
             .map(|mark| if self.bases.contains(&mark) { mark } else { mark.min(first) });
-        let unbound = self.names.iter().filter_map(|name| offset_in(name, START));
-        let recorded =
-            unbound.map(|start| start.min(first)).chain(marked).fold(in_row, Offset::max);
+        let recorded = marked.map_or(in_row, |mark| mark.max(in_row));
         // Kafka leaves a log start out of its checkpoint if a segment begins there, and deletes before it writes one.
         let has_later_epochs = self.epochs.as_ref().is_some_and(|epochs| {
             !self.has_checked_epochs || epochs.entries().iter().all(|(_, start)| *start >= first)

@@ -1,4 +1,4 @@
-//! The marks of formats 6 to 19: empty files whose names hold numbers, with a checksum that binds them to a partition.
+//! The marks of format 19: empty files whose names hold numbers, with a checksum that binds them to a partition.
 
 use millrace_model::{Offset, PartitionId};
 
@@ -15,11 +15,9 @@ pub(super) const COMPACTED: &str = "compacted";
 pub(super) const MATCHED: &str = "matched";
 /// The segments before this offset may be outdated.
 pub(super) const MIXED: &str = "mixed";
-/// The time indexes before this offset may have no checksums.
-pub(super) const UNCHECKED: &str = "unchecked";
 
 /// The name of a mark.
-pub(super) fn name(id: PartitionId, kind: &str, numbers: &[i64]) -> String {
+fn name(id: PartitionId, kind: &str, numbers: &[i64]) -> String {
     let text = numbers.iter().fold(kind.to_owned(), |text, number| format!("{text}.{number}"));
     let checksum = crc32c::crc32c_append(checksum_of(id), text.as_bytes());
     format!("{PREFIX}{text}.{checksum:08x}{SUFFIX}")
@@ -39,16 +37,6 @@ pub(super) fn find(names: &[String], id: PartitionId, kind: &str) -> Option<Vec<
 /// Like [`find`], for a mark that begins with an offset.
 pub(super) fn find_offset(names: &[String], id: PartitionId, kind: &str) -> Option<Offset> {
     find(names, id, kind).map(|numbers| Offset(numbers[0]))
-}
-
-/// The mark of a segment whose first batch has this checksum, and whose size is not known.
-pub(super) fn of_segment(id: PartitionId, base: Offset, first_checksum: u32) -> String {
-    format!("{PREFIX}segment.{base}.{:08x}.0{SUFFIX}", first_checksum ^ checksum_of(id))
-}
-
-/// Whether any segment of a folder has a mark.
-pub(super) fn has_segment_mark(names: &[String]) -> bool {
-    names.iter().any(|name| name.starts_with(".millrace-segment."))
 }
 
 /// Whether 0.4.0 had yet to decide if the folder must be copied anew.

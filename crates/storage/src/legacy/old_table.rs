@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Buf;
 use millrace_host::Disk;
 use millrace_host::disk::{self, OpenMode};
 use millrace_host::frame::{self, Format};
@@ -26,7 +26,6 @@ const HEAD_BYTES: usize = frame::HEAD_BYTES + 2 + 8;
 const KEY_BYTES: usize = 1 + 16 + 4;
 const FIELD_BYTES: usize = 6 * 8 + 4 * 4 + 1 + 1;
 const MAX_TABLE_BYTES: u64 = 4 << 30;
-const ROWS_IN_A_FRAME: usize = 1024;
 
 const ROW: u8 = 1;
 const WAKE: u8 = 2;
@@ -37,16 +36,6 @@ const NEWEST_INDEX: i32 = -2;
 const IS_AWAKE: u8 = 1;
 const COMPACTS: u8 = 2;
 const IS_DIRTY: u8 = 4;
-const HAS_MARKS: u8 = 8;
-
-/// A row, with the fields that only version 1 has.
-pub(super) struct OldRow {
-    pub(super) id: PartitionId,
-    pub(super) row: TableRow,
-    /// The entry of the cleaner's checkpoint.
-    pub(super) cleaned: Option<Offset>,
-    pub(super) has_marks: bool,
-}
 
 /// The version of the file; `None` if it is missing, or its head is damaged.
 fn version(disk: &dyn Disk, directory: &Path) -> Result<Option<u16>, StorageError> {
@@ -67,25 +56,10 @@ pub(super) fn exists(root: &Folder) -> Result<bool, StorageError> {
 
 /// Durably replaces the file by the guard.
 pub(super) fn write_guard(root: &Folder) -> Result<(), StorageError> {
-    replace(root, GUARD_VERSION, &[])
-}
-
-/// Durably replaces the file by a table with these dormant rows.
-pub(super) fn write(root: &Folder, rows: &[OldRow]) -> Result<(), StorageError> {
-    let frames = rows.chunks(ROWS_IN_A_FRAME).map(|page| {
-        let mut content = Vec::new();
-        page.iter().for_each(|row| put_row(&mut content, row));
-        FORMAT.encode(&content)
-    });
-    replace(root, VERSION, &Vec::from_iter(frames).concat())
-}
-
-fn replace(root: &Folder, version: u16, frames: &[u8]) -> Result<(), StorageError> {
-    let length = (HEAD_BYTES + frames.len()) as u64;
-    let head = FORMAT.encode(&[&version.to_be_bytes()[..], &length.to_be_bytes()].concat());
+    let length = HEAD_BYTES as u64;
+    let head = FORMAT.encode(&[&GUARD_VERSION.to_be_bytes()[..], &length.to_be_bytes()].concat());
     let path = root.path.join(FILE);
-    let content = Bytes::from([&head, frames].concat());
-    disk::replace_file(&*root.disk, &path, content).doing("writing", &path)
+    disk::replace_file(&*root.disk, &path, head).doing("writing", &path)
 }
 
 /// The rows of a table of version 1; `None` if it is damaged.
@@ -149,30 +123,4 @@ fn get_row(input: &mut &[u8]) -> Option<TableRow> {
         is_dirty: flags & IS_DIRTY != 0,
         ..TableRow::awake(TopicName::new(str::from_utf8(name).ok()?).ok()?)
     })
-}
-
-fn put_row(out: &mut Vec<u8>, OldRow { id, row, cleaned, has_marks }: &OldRow) {
-    out.put_u8(ROW);
-    out.put_slice(&id.topic.0.0);
-    out.put_i32(id.index);
-    out.put_i64(row.log_start.get());
-    out.put_i64(row.log_end.get());
-    out.put_i64(cleaned.map_or(-1, Offset::get));
-    out.put_u64(row.size_bytes);
-    out.put_i64(row.oldest.get());
-    out.put_i64(row.due.get());
-    out.put_i32(row.first_epoch.get());
-    out.put_i32(row.last_epoch.get());
-    out.put_u32(row.segments);
-    out.put_u32(row.settings_mark);
-    let flags = [(row.compacts, COMPACTS), (row.is_dirty, IS_DIRTY), (*has_marks, HAS_MARKS)];
-    out.put_u8(flags.into_iter().filter_map(|(is_set, bit)| is_set.then_some(bit)).sum());
-    let name = row.topic.as_str();
-    out.put_u8(u8::try_from(name.len()).expect("a topic name has at most 249 bytes"));
-    out.put_slice(name.as_bytes());
-    if row.newest != NEVER {
-        out.put_u8(REMOVAL);
-        out.put_i128(row.newest.get().into());
-        out.put_i32(NEWEST_INDEX);
-    }
 }

@@ -68,16 +68,6 @@ pub(crate) fn has_checksum(text: &str) -> bool {
     without_checksum(text).is_ok_and(|content| content.len() + CHECKSUM_CHARS <= text.len())
 }
 
-/// A checkpoint with these lines.
-pub(super) fn encode_entries(lines: &[String]) -> String {
-    if lines.is_empty() {
-        // Kafka takes no white space behind the number of entries.
-        return "0\n0\n".to_owned();
-    }
-    let text = format!("0\n{}\n{}", lines.len(), lines.join("\n"));
-    format!("{text}{}\n", checksum(&text))
-}
-
 /// The words and the tag of each entry; `None` if the checkpoint is damaged.
 fn decode_entries<const WORDS: usize>(text: &str) -> Option<Vec<([&str; WORDS], &str)>> {
     let has_tags = has_checksum(text);
@@ -102,14 +92,6 @@ pub(super) fn decode_offsets(text: &str) -> Option<Vec<OffsetLine>> {
     lines.collect()
 }
 
-pub(super) fn encode_epochs(id: PartitionId, epochs: &[(LeaderEpoch, Offset)]) -> String {
-    let mut lines = Vec::from_iter(epochs.iter().map(|(epoch, start)| format!("{epoch} {start}")));
-    if let Some(last) = lines.last_mut() {
-        *last += &partition_tag(id);
-    }
-    encode_entries(&lines)
-}
-
 /// `None` if the file is damaged, or is that of another partition.
 pub(super) fn decode_epochs(id: PartitionId, text: &str) -> Option<Vec<(LeaderEpoch, Offset)>> {
     let entries = decode_entries(text)?.into_iter().map(|([epoch, start], tag)| {
@@ -117,11 +99,6 @@ pub(super) fn decode_epochs(id: PartitionId, text: &str) -> Option<Vec<(LeaderEp
         (tag.is_empty() || tag == partition_tag(id)).then_some(entry)
     });
     entries.collect()
-}
-
-pub(super) fn encode_identity(id: PartitionId) -> String {
-    let text = format!("version: 0\ntopic_id: {}\n{}", id.topic, index_tag(id.index));
-    format!("{text}{}", checksum(&text))
 }
 
 /// The topic in `partition.metadata`, which must not be tagged for another partition than `index`.

@@ -4,7 +4,6 @@
 //! thread may make an edit at any time, except while the writer changes the log's files.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_model::{Durability, LeaderEpoch, Matched, Offset, PartitionId};
@@ -294,10 +293,6 @@ impl Log {
         offset: Offset,
         last_epoch: LeaderEpoch,
     ) -> Bytes {
-        if self.context.tags_snapshots.load(Ordering::Relaxed) {
-            SnapshotTag::new(self.id(), offset, last_epoch).add_to(&snapshot)
-        } else {
-            snapshot
-        }
+        SnapshotTag::new(self.id(), offset, last_epoch).add_to(&snapshot)
     }
 }

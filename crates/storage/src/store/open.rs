@@ -108,7 +108,6 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         closed: AtomicBool::new(false),
         leaving: Mutex::default(),
         has_old_rows: report.dormant > 0,
-        allows_sleep: AtomicBool::new(false),
         inspected: Mutex::default(),
     });
     let host = &inner.context.host;
@@ -132,7 +131,6 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         handles: Arc::new(OpenFiles::new(options.max_open_files)),
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
-        tags_snapshots: AtomicBool::new(false),
         journals_ciphertext: AtomicBool::new(false),
         keeps_tiered: AtomicBool::new(false),
         next_log: AtomicU64::new(0),

@@ -19,9 +19,6 @@ use crate::writer::Job;
 /// Why a log stays awake. It is unchanged and usable then.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SleepRefusal {
-    /// [`Store::enable_dormancy`] was not called.
-    #[error("dormant logs are not enabled")]
-    Disabled,
     /// The log has work to do, or has changed since it was prepared. A later attempt may succeed.
     #[error("the log is not idle")]
     NotIdle,
@@ -50,11 +47,6 @@ impl Log {
 }
 
 impl Store {
-    /// Allows logs to sleep in this run. Logs that sleep already stay asleep in any case.
-    pub fn enable_dormancy(&self) {
-        self.0.allows_sleep.store(true, Ordering::Relaxed);
-    }
-
     /// Writes the indexes, an edit of the manifest and a producer snapshot of an idle log, and syncs all its
     /// files. The log stays usable. Concurrent calls share their syncs.
     ///
@@ -63,9 +55,6 @@ impl Store {
     /// durable. Also for a transaction that has joined or is not stable, for damage, a move, due
     /// compaction and a full disk.
     pub async fn prepare_sleep(&self, log: &Arc<Log>) -> Result<(), SleepRefusal> {
-        if !self.0.allows_sleep.load(Ordering::Relaxed) {
-            return Err(SleepRefusal::Disabled);
-        }
         log.directory().check_online()?;
         let mark = log.state().idle_mark(self.0.context.host.clock.wall());
         let is_moving = self.0.moves.known.lock().contains_key(&log.id());
