@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures one process of `millrace mirror` beside MirrorMaker 2, with the same records. MILLRACE_BIN should be of the profile `dist`.
+"""Measures one process of `millrace mirror` beside MirrorMaker 2, with the same records. MILLRACE_BIN should be a release build.
 
     tests/run mirrors beside-mm2 [--mb 2000] [--seconds 32] [--partitions 1000] [--idle 10000] [--only millrace]
 
@@ -164,7 +164,7 @@ def measure_many(folder: Path, partitions: int, idle: int) -> None:
     mirror = Mirror(folder / "many.properties", address(source), address(target), "topics=many-.*")
     process = mirror.start()
     mirror.do("wait")
-    until("all follow", lambda: all(row["state"] == "following" for row in mirror.do("describe")["topics"]), pause=1)
+    until("all follow", lambda: all(row["status"] == "following" for row in mirror.do("describe")["topics"]), pause=1)
     used = cpu(process)
     time.sleep(10)
     say(f"{max(2 * partitions, idle)} idle partitions take {(cpu(process) - used) * 10:.1f} % of a core")

@@ -107,7 +107,7 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     old.write("site", "stranded")
     assert mirror.topic("site")["lag_records"] == 1 and "no process of mirror site" in new.doctor()
     old.end(signal.SIGKILL)
-    assert mirror.topic("site")["state"] == "unattended"
+    assert mirror.topic("site")["status"] == "waiting"
     mirror.refuses("only failover works", "promote", "--topic", "site")
     first = mirror.do("failover", "--topic", "site")
     old.start()
@@ -150,8 +150,7 @@ def two_clusters_swap(old: Site, new: Site) -> None:
     for site in (old, new):
         site.do("configs --alter --user swapper --add-config consumer_byte_rate=9000")
     back = mirror_of(new, old, "swap", "quotas=true", user="admin")
-    # The name of version 0.4.0 keeps working.
-    back.do("adopt", "--topic", "swap")
+    back.do("demote", "--topic", "swap")
     mirror.do("promote", "--topic", "swap", *QUIET)
     back.start()
     new.write("swap", "c")
@@ -178,7 +177,7 @@ def a_source_overtakes_and_is_replaced(old: Site, new: Site) -> None:
     old.create("gap", 1)
     old.write("gap", "0 1 2 3 4 5 6 7")
     old.delete_before("gap", 7)
-    until("the copy stops", lambda: mirror.topic("gap")["state"] == "stopped")
+    until("the copy stops", lambda: mirror.topic("gap")["status"] == "stopped")
     mirror.refuses("created again", "promote", "--topic", "gap")
     assert "mirror gap has stopped" in new.doctor() and new.values("gap") == {4: "e", 5: "f"}
     new.do("topics --delete --topic gap")
@@ -194,7 +193,7 @@ def no_gate_passes_what_was_not_copied(old: Site, new: Site) -> None:
     mirror.stop()
     # AlterConfigs replaces all settings, here by none.
     assert exchange(new.port, 33, 0, False, struct.pack(">ibh4sib", 1, 2, 4, b"gate", 0, 0))[8:10] == bytes(2)
-    assert "retention.ms" not in new.do("topics describe gate") and mirror.topic("gate")["state"] == "unattended"
+    assert "retention.ms" not in new.do("topics describe gate") and mirror.topic("gate")["status"] == "waiting"
     new.delete_before("gate", 2)
     mirror_of(old, new, "gat").refuses("belongs to the mirror gate", "wait")
     for site in (old, new):
@@ -264,7 +263,7 @@ def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
     mirror = mirror_of(old, new, "bulk")
     address = f"127.0.0.1:{free_port()}"
     mirror.start("--metrics", address)
-    until("all partitions follow", lambda: mirror.topic("bulk").get("state") == "following")
+    until("all partitions follow", lambda: mirror.topic("bulk").get("status") == "following")
     new.process.send_signal(signal.SIGSTOP)
     producer = old.producer("bulk")
     for number in range(180):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A mirror and a swap that an older version has begun go on with this one.
 
-    tests/run mirrors upgrade OLDER     OLDER is the binary of release 0.4.0 or later
+    tests/run mirrors upgrade OLDER     OLDER is the binary of release 0.5.0
 """
 import sys
 
@@ -45,7 +45,7 @@ def a_running_mirror_is_upgraded_one_process_at_a_time(old: Site, new: Site) -> 
     mirror.do("promote", "--topic", "kept", *QUIET)
     mirror.stop()
     assert new.values("kept") == old.values("kept") and [new.position(group, "kept")[0] for group in ("follows", "moved")] == [4, 2]
-    assert older(mirror).topic("kept")["state"] == "promoted"
+    assert older(mirror).topic("kept")["status"] == "promoted"
 
 
 def an_erasure_under_the_older_version_is_found(old: Site, new: Site) -> None:
@@ -70,7 +70,7 @@ def a_swap_is_finished_or_called_off(old: Site, new: Site) -> None:
     mirror.start()
     mirror.do("wait")
     back = mirror_of(new, old, "turn", user="admin")
-    older(back).do("adopt", *topic)
+    older(back).do("demote", *topic)
     back.binary = BINARY
     back.do("demote", *topic, "--undo")
     old.write("turn", "c")

@@ -1,18 +1,14 @@
 """`consume --decode` piped into `produce` changes no record. Google's library judges the JSON of Protobuf."""
 import base64, json, math, struct
 from collections.abc import Sequence
-from pathlib import Path
 from random import Random
 from typing import Any
 
 from google.protobuf import json_format
 
-from http_cluster import Caller
-from processes import free_port, until
 from protoc import compiled, message_class
 from registry import Registry, cases, prefix
-from single_broker import Broker
-from test_tools import media, write_bytes
+from test_tools import write_bytes
 
 
 def stored(registry: Registry, topic: str) -> list[bytes | None]:
@@ -214,17 +210,3 @@ def test_keys_keep_their_branch_and_an_ambiguous_key_is_not_guessed(registry: Re
     assert "fits both int and long" in registry.command("erase --topic branches --key 5 --yes", status=1)
     assert "Found 1 record" in registry.command('erase --topic branches --key {"long":5} --yes')
     assert printed(registry, "branches", 2) == "a\nc\n"
-
-
-def test_the_proxy_can_keep_the_field_names_of_the_schema(tmp_path: Path) -> None:
-    proxy = Caller(free_port())
-    broker = Broker("millrace", f"{tmp_path}/broker", {
-        "auto.create.topics.enable": "true", "millrace.gateway.http.listener": f"http://127.0.0.1:{proxy.port}",
-        "millrace.gateway.http.protobuf.preserve.field.names": "true"})
-    broker.start()
-    try:
-        until("the proxy serves", lambda: proxy.gets("/brokers"))
-        proxy.ok("POST", "/topics/users", {"value_schema": EVENTS, "records": [{"value": {"userName": "Ann"}}]}, media("protobuf"))
-        assert proxy.ok("GET", "/topics/users/partitions/0/records?offset=0", None, media("protobuf"))[0]["value"] == {"user_name": "Ann"}
-    finally:
-        broker.end()

@@ -19,9 +19,8 @@ use crate::selection::StateKind;
 /// Rises with each change that an older version would restore wrongly.
 const FORMAT: u64 = 2;
 
-/// The format of a snapshot without share groups, which older versions restore too. They would make
-/// a consumer group of a share group.
-const FORMAT_WITHOUT_QUEUES: u64 = 1;
+/// The format of snapshots without share groups up to release 0.5.0. It has the same fields.
+const OLDEST_FORMAT: u64 = 1;
 
 /// Values of settings by name.
 pub type Settings = BTreeMap<String, String>;
@@ -213,9 +212,7 @@ impl Manifest {
     /// The content of the file.
     pub fn encode(&self) -> Bytes {
         let mut text = serde_json::to_string(self).expect("all keys are texts or numbers") + "\n";
-        let has_queues = self.groups.values().flatten().any(|position| position.is_shared);
-        let format = if has_queues { FORMAT } else { FORMAT_WITHOUT_QUEUES };
-        let head = json!({ "format": format, "crc32c": crc32c::crc32c(text.as_bytes()) });
+        let head = json!({ "format": FORMAT, "crc32c": crc32c::crc32c(text.as_bytes()) });
         // A second copy would take half a gigabyte for a million topics.
         text.insert_str(0, &format!("{head}\n"));
         text.into()
@@ -230,7 +227,7 @@ impl Manifest {
     pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
         let (head, body) = split(bytes);
         match head["format"].as_u64() {
-            Some(FORMAT_WITHOUT_QUEUES..=FORMAT) => {}
+            Some(OLDEST_FORMAT..=FORMAT) => {}
             Some(other) => return Err(format!("has format {other} and needs a newer Millrace")),
             None => return Err("is damaged: its first line names no format".to_owned()),
         }
@@ -364,11 +361,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_snapshot_with_a_share_group_has_format_2() {
+    fn snapshots_with_and_without_share_groups_are_written_in_format_2() {
         let shared = FORMAT_1.replace("\"m\"", "null,\"is_shared\":true");
         for (body, format) in [(FORMAT_1, 1), (&shared, 2)] {
             let written = read(format, body).unwrap().encode();
-            assert_eq!(split(&written).0["format"], format);
+            assert_eq!(split(&written).0["format"], 2);
             assert_eq!(json!(Manifest::decode(&written).unwrap()), body.parse::<Value>().unwrap());
         }
     }

@@ -10,6 +10,7 @@ use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::properties::GivenProperties;
+use millrace_config::removed_setting;
 use millrace_config::table::{Scope, property};
 use millrace_data_path::telemetry::logging;
 use millrace_gateway::{
@@ -73,7 +74,10 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
         name.starts_with("millrace.gateway.") && property(Scope::Broker, name).is_none()
     };
     if let Some(name) = given.names().find(is_unknown) {
-        return Err(Failure::new(format!("{name} is not a gateway setting")));
+        let why = removed_setting(name, name);
+        return Err(Failure::new(
+            why.unwrap_or_else(|| format!("{name} is not a gateway setting")),
+        ));
     }
     let settings = Settings::read(&|name| given.peek(name)).map_err(Failure::new)?;
     given.take_all("millrace.gateway.");

@@ -68,6 +68,7 @@ pub use reasons::Reasons;
 pub use security::{OPA_AUTHORIZER, STANDARD_AUTHORIZER, TLS_FIRST_BYTE};
 pub use settings::{Settings, configs_of};
 pub use sources::{FirstStart, Sources};
+pub use unsupported::removed_setting;
 use valid::{invalid, parse_place, parse_voter, split_address, split_list};
 
 /// Why settings or directories are refused, in one line.

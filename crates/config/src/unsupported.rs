@@ -18,6 +18,17 @@ const OWN_SECURITY: [&str; 6] = [
     "millrace.node.",
 ];
 
+/// Why `name` is refused, if it is a setting of an earlier release. `spelling` is how the operator wrote it.
+pub fn removed_setting(name: &str, spelling: &str) -> Option<String> {
+    (name == "millrace.gateway.http.protobuf.preserve.field.names").then(|| {
+        format!(
+            "The setting {spelling} was removed in 0.6.0. The REST proxy always returns Protobuf \
+             records with JSON field names (userName for user_name) and with default values. Make \
+             sure that your HTTP consumers read that form, and then remove the setting."
+        )
+    })
+}
+
 /// The unsupported settings found so far, named as the user wrote them.
 pub(super) struct Unsupported<'a> {
     sources: &'a Sources,
@@ -26,6 +37,8 @@ pub(super) struct Unsupported<'a> {
     zookeeper: Vec<String>,
     /// Settings of features that Millrace does not have.
     features: Vec<String>,
+    /// The refusals of settings that only earlier releases had.
+    removed: Vec<String>,
 }
 
 impl<'a> Unsupported<'a> {
@@ -59,7 +72,13 @@ impl<'a> Unsupported<'a> {
         for [overruled, holding] in sources.environment.overruled() {
             warnings.push(format!("The setting {overruled} has no effect: {holding} is set."));
         }
-        Unsupported { sources, warnings, zookeeper: Vec::new(), features: Vec::new() }
+        Unsupported {
+            sources,
+            warnings,
+            zookeeper: Vec::new(),
+            features: Vec::new(),
+            removed: Vec::new(),
+        }
     }
 
     /// Looks at a property, its row in the table and its value in canonical form.
@@ -90,6 +109,10 @@ impl<'a> Unsupported<'a> {
     }
 
     fn check_unknown(&mut self, name: &str, setting: &str) {
+        if let Some(why) = removed_setting(name, setting) {
+            self.removed.push(why);
+            return;
+        }
         let suggestion = self.sources.suggestion(name);
         let hint = suggestion.map(|known| format!(" (did you mean {known}?)")).unwrap_or_default();
         let is_left_to_scripts =
@@ -108,6 +131,7 @@ impl<'a> Unsupported<'a> {
 
     /// Returns the warnings, and adds what ends the start to `reasons`.
     pub(super) fn finish(self, reasons: &mut Reasons) -> Vec<String> {
+        self.removed.into_iter().for_each(|why| reasons.add(why));
         let contradictions = self.sources.environment.contradictions();
         let mut advice = String::new();
         if !self.zookeeper.is_empty() {

@@ -15,9 +15,3 @@ pub fn number(lookup: Lookup<'_>, name: &str, default: usize) -> Result<usize, S
         .filter(|number| *number > 0)
         .ok_or_else(|| format!("{name} is {text}; write a whole number from 1 to {}.", i32::MAX))
 }
-
-/// The value of a setting that is false by default. The error is a sentence for the operator.
-pub fn flag(lookup: Lookup<'_>, name: &str) -> Result<bool, String> {
-    let Some(text) = given(lookup, name) else { return Ok(false) };
-    text.to_ascii_lowercase().parse().map_err(|_| format!("{name} is {text}; write true or false."))
-}

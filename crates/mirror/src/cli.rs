@@ -85,7 +85,6 @@ enum Verb {
     /// copied are missing
     Failover(Change),
     /// Turn existing topics of the target into mirrored topics, which refuse producers
-    #[command(alias = "adopt")]
     Demote {
         #[command(flatten)]
         change: Change,

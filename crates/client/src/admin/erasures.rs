@@ -184,8 +184,7 @@ impl ClusterClient {
     }
 
     /// The ids, the completion and the topics of the erasures in topics that this client may read, the open ones
-    /// last. The zero id stands for those that the cluster has forgotten. Release 0.3.0 answers as to
-    /// [`ClusterClient::list_erasures`].
+    /// last. The zero id stands for those that the cluster has forgotten.
     pub async fn erasures_for_reader(&self) -> Result<Vec<Erasure>, ClientError> {
         self.erasures(Uuid::ZERO, report::question()).await
     }

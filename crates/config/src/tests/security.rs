@@ -55,6 +55,13 @@ fn a_start_that_would_protect_less_than_kafka_is_refused_with_all_reasons() {
 }
 
 #[test]
+fn a_removed_setting_is_refused_with_what_to_do() {
+    let name = "millrace.gateway.http.protobuf.preserve.field.names";
+    let why = refusal(&format!("{BASE}{LISTENERS}{name}=true"));
+    assert!(why.contains(&format!("{name} was removed")) && why.contains("userName"), "{why}");
+}
+
+#[test]
 fn the_variables_of_images_are_not_ignored_beside_a_named_file() {
     for name in ["KAFKA_SSL_TRUSTSTORE_FILENAME", "KAFKA_TLS_OUT_CLIENT_AUTH"] {
         let mut sources = Sources::of_file(&format!("{BASE}{SECURED}")).expect("well formed");

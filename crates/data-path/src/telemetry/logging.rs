@@ -59,25 +59,13 @@ const LOGGERS: &[&str] = &[
     "openraft",
 ];
 
-/// Modules that also answer to another logger than their path: the beginning of the target, and that
-/// logger. The first row that fits holds. Operators have these names in their scripts.
-const ALIASES: &[(&str, &str)] = &[
-    ("millrace_config", "millrace_server.config"),
-    ("millrace_console.login.visitor", "millrace_console.http.login"),
-    ("millrace_coordinator_runtime.producer_ids", "millrace_server.producer_ids"),
-    ("millrace_coordinator_runtime.transactional_ids", "millrace_server.coordinator.transactions"),
+/// The modules whose logger is not their path: the beginning of the target, and the logger's name for it. The first
+/// row that fits holds.
+const LOGGER_NAMES: &[(&str, &str)] = &[
     ("millrace_coordinator_runtime.transactions", "millrace_server.transactions"),
     ("millrace_coordinator_runtime", "millrace_server.coordinator"),
-    ("millrace_server.access", "millrace_server"),
-    ("millrace_server.api.common.partition_reader", "millrace_server.api.fetch.read"),
-    ("millrace_server.api.common", "millrace_server.api"),
-    ("millrace_server.broker.format", "millrace_server.format"),
-    ("millrace_server.broker.reconcile", "millrace_server.reconcile"),
-    ("millrace_server.broker.token_expiry", "millrace_server.token_expiry"),
-    ("millrace_server.listener.login.conversation", "millrace_server.auth.login"),
     ("millrace_server.listener.login", "millrace_server.auth"),
-    ("millrace_server.net", "millrace_server"),
-    ("millrace_server.telemetry", "millrace_server"),
+    ("millrace_server.net.tls", "millrace_server.tls"),
 ];
 
 static LEVELS: Mutex<Levels> =
@@ -150,14 +138,14 @@ impl Levels {
         Some(Levels { at_start, changed: BTreeMap::new() })
     }
 
-    /// The level that holds for a target or a logger. For a module with an alias, a logger that has the
-    /// module's whole path comes first. Shorter loggers count only as the beginning of the alias.
+    /// The level that holds for a target or a logger. For a module in [`LOGGER_NAMES`], a logger that has the
+    /// module's whole path comes first. Shorter loggers count only as the beginning of the logger's name.
     fn of(&self, name: &str) -> LevelFilter {
-        let mut aliases = ALIASES.iter().filter(|(module, _)| name.starts_with(module));
-        let level = match aliases.clone().next().zip(aliases.next_back()) {
-            Some(((module, alias), (outermost, _))) => self
+        let mut rows = LOGGER_NAMES.iter().filter(|(module, _)| name.starts_with(module));
+        let level = match rows.clone().next().zip(rows.next_back()) {
+            Some(((module, logger), (outermost, _))) => self
                 .of_longest_logger(name, outermost.len())
-                .or_else(|| self.of_longest_logger(&name.replacen(module, alias, 1), 1)),
+                .or_else(|| self.of_longest_logger(&name.replacen(module, logger, 1), 1)),
             None => self.of_longest_logger(name, 1),
         };
         level.or_else(|| self.own(ROOT)).unwrap_or(LevelFilter::INFO)
@@ -220,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_answers_to_its_alias_and_to_its_path() {
+    fn a_module_answers_to_its_logger_and_to_its_path() {
         let login = "millrace_server.listener.login.oauth";
         let load = "millrace_coordinator_runtime.load";
         for (given, target, level) in [
@@ -228,7 +216,7 @@ mod tests {
             ("warn,millrace_server::auth=debug,millrace_server::listener=error", login, "debug"),
             ("warn,millrace_server::listener::login=trace", login, "trace"),
             ("warn,millrace_server::listener=error", login, "warn"),
-            ("warn,millrace=error,millrace_server=debug", "millrace_config.settings", "debug"),
+            ("warn,millrace_server=debug", "millrace_config.settings", "warn"),
             (
                 "warn,millrace_coordinator_runtime=debug",
                 "millrace_coordinator_runtime.transactions.end",
@@ -261,12 +249,12 @@ mod tests {
 
     #[test]
     fn loggers_are_modules() {
-        assert!(ALIASES.iter().all(|(module, _)| is_module(module)));
+        assert!(LOGGER_NAMES.iter().all(|(module, _)| is_module(module)));
         for logger in LOGGERS.iter().filter(|logger| logger.starts_with("millrace_")) {
-            let mut aliased = ALIASES.iter().filter_map(|(module, alias)| {
-                Some(format!("{module}{}", logger.strip_prefix(alias)?))
+            let mut modules = LOGGER_NAMES.iter().filter_map(|(module, name)| {
+                Some(format!("{module}{}", logger.strip_prefix(name)?))
             });
-            assert!(is_module(logger) || aliased.any(|path| is_module(&path)), "{logger}");
+            assert!(is_module(logger) || modules.any(|path| is_module(&path)), "{logger}");
         }
     }
 }

@@ -1,15 +1,13 @@
 //! The settings that begin with `millrace.gateway.http.`, but for those of the port.
 
-use millrace_decode::{JsonStyle, Notation};
 use millrace_edge::guard::host_names;
 use millrace_host::tls::Lookup;
 
 use super::limits::{DEFAULT_BODY_BYTES, DEFAULT_TAILS};
-use crate::values::{flag, given, number};
+use crate::values::{given, number};
 
 const ORIGINS: &str = "millrace.gateway.http.allowed.origins";
 const HOSTS: &str = "millrace.gateway.http.allowed.hosts";
-const FIELD_NAMES: &str = "millrace.gateway.http.protobuf.preserve.field.names";
 
 /// The settings of an HTTP gateway that is on.
 pub struct Settings {
@@ -19,8 +17,6 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     pub max_body_bytes: usize,
     pub max_tails: usize,
-    /// How the REST proxy prints records with a schema.
-    pub json_style: JsonStyle,
     /// Whether this is the port of the schema registry, whose errors have their own form.
     pub is_registry: bool,
 }
@@ -44,10 +40,6 @@ impl Settings {
             allowed_hosts,
             max_body_bytes: number(lookup, body_limit, DEFAULT_BODY_BYTES)?,
             max_tails: number(lookup, "millrace.gateway.http.max.tails", DEFAULT_TAILS)?,
-            json_style: JsonStyle {
-                has_json_names: !flag(lookup, FIELD_NAMES)?,
-                ..Notation::Standard.into()
-            },
             is_registry: false,
         })
     }

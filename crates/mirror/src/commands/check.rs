@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::NewTopic;
 use millrace_command_support::mirror_notes::{Finding, Level};
-use millrace_model::{ErrorCode, MirrorOf, TopicId, Uuid};
+use millrace_model::ErrorCode;
 use serde::Serialize;
 
 use self::inventory::Inventory;
@@ -94,24 +94,12 @@ pub async fn check_clusters(mirror: &Mirror) -> Result<()> {
     mirror.probe_brokers().await?;
     let notes = journal.new_topic(settings);
     permissions::check_notes(here, &notes).await?;
-    // An older controller refuses the setting of mirrors.
-    let origin = MirrorOf {
-        name: settings.name.clone(),
-        cluster: String::new(),
-        topic: TopicId(Uuid::ZERO),
-    };
-    let mut sample =
+    let sample =
         NewTopic { name: journal.unused_name(), configs: settings.overrides.clone(), ..notes };
-    sample.configs.insert(MirrorOf::SETTING.to_owned(), origin.to_string());
     if let Err(error) = here.ask("apply the settings", here.client.validate_topic(&sample)).await
         && error.code == Some(ErrorCode::InvalidConfig)
     {
-        let is_old = error.to_string().contains(MirrorOf::SETTING);
-        return Err(error.advise(if is_old {
-            "upgrade the controllers"
-        } else {
-            "correct the topic.* settings in the mirror's file"
-        }));
+        return Err(error.advise("correct the topic.* settings in the mirror's file"));
     }
     let id = source
         .look_up(&[])

@@ -34,8 +34,6 @@ pub struct TopicRow {
     pub topic: String,
     /// One of the six states that the manual lists.
     pub status: &'static str,
-    /// The state by the ten names of version 0.4.0, for the scripts that read it.
-    pub state: &'static str,
     pub partitions: i32,
     pub lag_records: i64,
     pub lag_seconds: i64,
@@ -179,14 +177,6 @@ fn topic_row(mirror: &Mirror, notes: &Notes, topic: &Topic, live: &Live) -> Topi
     let mut row = TopicRow {
         topic: name.clone(),
         status: notes.shown_state(name, topic.id, topic.is_mirror, now).name,
-        state: match (topic.is_mirror, topic.note.has_gap()) {
-            (true, false) => status.state.name(),
-            (true, true) => "failing-over",
-            (false, _) if topic.note.is_back => "returned",
-            (false, _) if topic.note.is_returned => "returning",
-            (false, true) => "failed-over",
-            (false, false) => "promoted",
-        },
         partitions: topic.partitions,
         copied_percent: 100,
         skipped_offsets: status.skipped,

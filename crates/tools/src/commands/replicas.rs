@@ -2,7 +2,7 @@
 //!
 //! [`examine`] reads the [`remote`] logs of a partition side by side ([`merge`]), and [`compare`]
 //! turns their differences into [`findings`], which [`report`] words. [`repair`] has a damaged
-//! replica copied again. All of it uses Kafka's APIs, so it also works with older brokers.
+//! replica copied again. All of it uses Kafka's APIs.
 //!
 //! - **No replica is removed unless another one has all that it has**, or the operator has said
 //!   which one is right where the records do not show it.
@@ -75,10 +75,6 @@ struct VerifyArgs {
     /// The broker whose replica is correct, for cases where the comparison cannot decide
     #[arg(long, value_name = "ID", requires_all = ["repair", "topic"])]
     trust: Option<i32>,
-    /// Confirm that all brokers run version 0.2.0 or later, which can copy a log that begins within
-    /// a batch
-    #[arg(long, requires = "repair")]
-    upgraded: bool,
     /// The file in which a repair records the replicas that it must add back
     #[arg(long, value_name = "FILE", default_value = "millrace-repair.json")]
     state_file: PathBuf,
@@ -211,8 +207,7 @@ impl Repairer<'_> {
         let was_begun = tally.incomplete.contains(name) && !tally.damaged.contains(name);
         // `--trust` holds for the chosen partitions, not for those of an earlier run.
         let trusted = self.args.trust.filter(|_| !was_begun).map(BrokerId);
-        let repair =
-            Repair { examiner, name, trusted, is_upgraded: self.args.upgraded, stop, output };
+        let repair = Repair { examiner, name, trusted, stop, output };
         match Box::pin(repair.run(journal)).await {
             Ok(examined) if examined.is_damaged() => {
                 let why = "no replica has the records that are still missing";

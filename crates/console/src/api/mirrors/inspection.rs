@@ -1,5 +1,5 @@
 //! What a mirror's process has found in its last inspection: the obstacles to a promotion, and the
-//! states of groups. A process of version 0.4.0 records no inspection.
+//! states of groups.
 
 use std::collections::BTreeMap;
 

@@ -57,9 +57,7 @@ function verdict({ notes_error, mirror_topics, processes, inspection }) {
   }
   const why = processes ? "" : ", because no mirror process is running";
   if (!inspection) {
-    const when = processes
-      ? " A mirror process runs an inspection every three rounds, unless its version is 0.4.0."
-      : "";
+    const when = processes ? " A mirror process runs an inspection every three rounds." : "";
     return { label: "Not inspected", tone: "info", text: `There is no inspection${why}.${when}` };
   }
   const age = span(inspection.age_seconds);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use millrace_client::{Consumer, ConsumerOptions, ConsumerRecord, StartPosition};
+use millrace_decode::{JsonStyle, Notation};
 use millrace_model::Offset;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -18,6 +19,10 @@ use crate::http::limits::{
     FETCH_BYTES, INSTANCE_FETCH_WAIT, MAX_PAGE_BYTES, MAX_PAGE_RECORDS, MAX_WAIT, PAGE_TIME,
 };
 use crate::http::schemas::registry;
+
+/// Records with a schema are printed as Confluent's proxy prints them.
+const JSON_STYLE: JsonStyle =
+    JsonStyle { notation: Notation::Standard, has_json_names: true, names_every_message: false };
 
 #[derive(Serialize)]
 struct Record<'a> {
@@ -36,9 +41,7 @@ pub async fn of_instance(call: Call) -> Result<Response> {
     let (format, media_type) = form(&call, &[instance.options.format])?;
     let (wait, max_bytes) = bounds(&call, instance.options.wait)?;
     call.state.check_answer_memory(&call.caller)?;
-    let polled =
-        Box::pin(instance.poll(&registry(&call), call.state.settings.json_style, wait, max_bytes))
-            .await;
+    let polled = Box::pin(instance.poll(&registry(&call), JSON_STYLE, wait, max_bytes)).await;
     let polled = Instances::unless_outdated(&call, polled)?;
     Ok(answer(&call, format, media_type, &polled))
 }
@@ -88,8 +91,7 @@ pub async fn of_partition(call: Call) -> Result<Response> {
             }
         }
     }
-    let records =
-        format.readable(&registry(&call), call.state.settings.json_style, &records).await?;
+    let records = format.readable(&registry(&call), JSON_STYLE, &records).await?;
     Ok(answer(&call, format, media_type, &records))
 }
 

@@ -110,22 +110,6 @@ impl Examiner {
         Ok(Some(Examined { name: name.clone(), compared, unread, findings }))
     }
 
-    /// Whether the log of a partition begins within a batch, as `broker` has it.
-    pub async fn begins_within_batch(
-        &self,
-        name: &TopicPartition,
-        id: TopicId,
-        broker: BrokerId,
-    ) -> Result<bool, Unreadable> {
-        let Examiner { cluster, progress, .. } = self;
-        let logs =
-            Remote { cluster, topic: &name.0, id, index: name.1, brokers: &[broker], progress };
-        let start = logs.start().await?;
-        let goal = logs.end().await?.min(start + 1);
-        let batches = Box::pin(logs.read(0, start, goal)).await?;
-        Ok(batches.first().is_some_and(|first| first.header.base_offset.get() < start))
-    }
-
     /// The values of a topic's settings; `None` if it does not exist any more.
     pub async fn settings(
         &self,

@@ -34,8 +34,6 @@ pub struct Repair<'a> {
     pub name: &'a TopicPartition,
     /// The broker of `--trust`, whose replica is right where the records do not show it.
     pub trusted: Option<BrokerId>,
-    /// Whether `--upgraded` is given: all brokers can copy a log that begins within a batch.
-    pub is_upgraded: bool,
     pub stop: &'a Stop,
     pub output: Output,
 }
@@ -120,7 +118,6 @@ impl Repair<'_> {
         whole: &[BrokerId],
     ) -> Result<(), Failure> {
         self.check_ready(replicas, damaged).await?;
-        Box::pin(self.check_can_copy(damaged, whole[0])).await?;
         if self.origin(journal).is_none() {
             let (topic, partition) = self.name.clone();
             journal.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
@@ -166,22 +163,6 @@ impl Repair<'_> {
             );
         }
         Ok(())
-    }
-
-    /// Refuses a copy that an old broker would never finish. No API tells the versions apart.
-    async fn check_can_copy(&self, damaged: BrokerId, whole: BrokerId) -> Result<(), Failure> {
-        if self.is_upgraded {
-            return Ok(());
-        }
-        let (id, _) = self.examiner.state(self.name).await?.ok_or_else(deleted)?;
-        let begins_within = self.examiner.begins_within_batch(self.name, id, whole).await;
-        refuse_if(
-            begins_within.map_err(|unreadable| Failure::new(unreadable.why))?,
-            format!(
-                "its log begins within a batch, which version 0.1.0 cannot copy; when broker \
-                 {damaged} runs a later version, add --upgraded"
-            ),
-        )
     }
 
     /// Adds the `absent` replica again once its log is deleted, and waits for the copy: step 5 of a

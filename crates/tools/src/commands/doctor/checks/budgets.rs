@@ -90,7 +90,7 @@ fn finding(
         "coordinators" => found.step(
             &format!("delete the empty groups that are no longer used{}{}", mirror_exception(facts), largest_families(facts)),
             [commands.line("groups", "--list --state Empty")],
-        ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
+        ),
         "transactions" => found.step(
             "lower transactional.id.expiration.ms for all brokers, but not below the longest pause of an application",
             [],

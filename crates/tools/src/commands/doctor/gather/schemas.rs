@@ -36,7 +36,7 @@ pub async fn gather(survey: &Survey, facts: &Facts) -> Value {
     Value::Null
 }
 
-/// The versions of Millrace 0.4.0 whose ids can harm. That release answers with an error, which is no list.
+/// The versions of Millrace 0.4.0 whose ids can harm.
 async fn conflicts(survey: &Survey) -> Value {
     match survey.cluster.call_registry("GET", "/v1/conflicts", b"").await {
         Ok(answer) => serde_json::from_slice(&answer.body).unwrap_or_default(),
