@@ -1,10 +1,9 @@
-//! A cluster of an older version is upgraded one broker at a time, under load from stock clients.
+//! A finalized cluster of 0.5.0 is upgraded one broker at a time, under load from stock clients.
 //! `tests/run upgrade` builds the older version and runs this; `MILLRACE_OLD_BIN` names its binary.
 //!
-//! Until a new feature is used, each broker can go back to the older version. So all of them do,
-//! after the new version has written to their disks and its features were finalized once. An older
-//! version that lacks at most share groups and streams groups has only these to refuse.
-//! A broker goes back to a version before 0.5.0 after `millrace storage export`. No change of version may copy a log.
+//! A new controller creates the cluster's first ACL while an old node runs. When all brokers are upgraded, all go back.
+//! Then the cluster is upgraded again and finalized, which keeps the older version out. No change of version may copy
+//! a log.
 //!
 //! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
 //! to each. They must all be in sync after each restart, and the records must be there at the end.
@@ -12,31 +11,26 @@
 mod retention_and_tier;
 mod versions;
 
-use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, FindCoordinatorRequest,
-};
+use kafka_protocol::messages::{DescribeAclsRequest, FindCoordinatorRequest};
 use millrace_testkit::admin::{Admin, NewTopic, NodeId};
-use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, System, wait};
 use millrace_tests::groups::{GroupRun, Protocol};
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
 
-use crate::versions::{FirstSegments, set_version};
+use crate::versions::{FirstSegments, old_version};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const FINALIZE: &str = "features upgrade --release-version 4.4";
-const GROUP_FEATURES: [&str; 2] = ["share.version", "streams.version"];
-
-/// Finalized features above level 0.
-type Levels = BTreeMap<String, i16>;
+const FEATURE: &str = "millrace.records.version";
+/// The level of a finalized cluster of 0.5.0.
+const OLD_LEVEL: i16 = 10;
+const NEW_LEVEL: i16 = 11;
+const FINALIZE: &str = "features upgrade --all";
 
 struct Upgrade {
     run: Run,
@@ -44,6 +38,8 @@ struct Upgrade {
     old: System,
     new: System,
     restarts: usize,
+    /// The number of ACLs that were created.
+    acls: usize,
     many_topics: Option<ManyTopics>,
 }
 
@@ -68,10 +64,10 @@ impl Drop for ProducersLog {
 
 #[test]
 fn brokers_upgraded_one_at_a_time_under_load() {
-    let old =
-        std::env::var_os("MILLRACE_OLD_BIN").expect("`tests/run upgrade` sets MILLRACE_OLD_BIN");
-    let old = System::of_binary(PathBuf::from(old));
-    let mut options = Options::three();
+    let old = old_version();
+    let mut options = Options::three()
+        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with("allow.everyone.if.no.acl.found", "true");
     options.system = old.clone();
     let count = std::env::var("MILLRACE_UPGRADE_TOPICS").ok();
     // With many topics, an older version misses the heartbeats of a short session.
@@ -84,18 +80,11 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let many_topics = count.map(|count| ManyTopics::write(&run.cluster, count));
     let group = GroupRun::of_three(&run.cluster, "shared", Protocol::Consumer);
     let new = System::from_environment();
-    let mut upgrade = Upgrade { run, group, old, new, restarts: 0, many_topics };
-    let first_levels = upgrade.levels_at(1);
-    let lacking = upgrade.features_lacking_at(1);
-    if lacking.iter().all(|name| GROUP_FEATURES.contains(&name.as_str())) {
-        upgrade.go_forth_and_back(&lacking);
-    } else {
-        upgrade.mix_versions(&first_levels);
-        upgrade.finalize_and_go_back(&first_levels);
-        upgrade.replace_all(&upgrade.new.clone());
-        upgrade.finalize_and_use();
-    }
-    upgrade.allow_large_clusters();
+    let mut upgrade = Upgrade { run, group, old, new, restarts: 0, acls: 0, many_topics };
+    upgrade.wait_level(OLD_LEVEL);
+    upgrade.upgrade_with_first_acl();
+    upgrade.go_back();
+    upgrade.upgrade_and_finalize();
     let has_many_topics = upgrade.many_topics.take().map(ManyTopics::read).is_some();
     upgrade.group.finish().expect_sound();
     let outcome = upgrade.run.finish();
@@ -133,112 +122,61 @@ impl ManyTopics {
     }
 }
 
-fn newest_levels() -> Levels {
-    let newest = [
-        ("eligible.leader.replicas.version", 1),
-        ("group.version", 1),
-        ("kraft.version", 1),
-        ("metadata.version", 33),
-        ("share.version", 2),
-        ("streams.version", 1),
-        ("transaction.version", 2),
-    ];
-    newest.map(|(name, level)| (name.to_owned(), level)).into()
-}
-
 impl Upgrade {
-    /// Each version starts on the files of the other one, and leads and follows it. The features
-    /// that the older one lacks are refused until its last node is replaced.
-    fn go_forth_and_back(&mut self, lacking: &[String]) {
-        let brokers = self.run.cluster.ids();
-        for is_new in [true, false, true] {
-            let system = if is_new { self.new.clone() } else { self.old.clone() };
-            for broker in &brokers {
-                self.replace(*broker, &system);
-                check_transactions(&self.run.cluster);
-                let has_old_node = !is_new || Some(broker) != brokers.last();
-                for name in lacking.iter().filter(|_| has_old_node) {
-                    self.expect_refusal(&format!("features upgrade --feature {name}=1"), "support");
-                }
-            }
-        }
-        self.finalize();
-    }
-
-    /// The versions lead and follow each other in both directions. Nothing new can be used
-    /// meanwhile, and no level rises by itself.
-    fn mix_versions(&mut self, first_levels: &Levels) {
+    /// The old node must apply the first ACL of a new controller. The level neither rises by itself, nor can it be
+    /// raised beside that node.
+    fn upgrade_with_first_acl(&mut self) {
         let (leader, controller) = self.run.leader_and_controller();
         let mut others = self.run.cluster.all_but(controller).into_iter();
-        let third = others.find(|id| *id != leader).expect("three brokers");
-        for broker in [leader, controller] {
-            for system in [self.new.clone(), self.old.clone(), self.new.clone()] {
-                self.replace(broker, &system);
-                check_transactions(&self.run.cluster);
-                self.expect_refusal(FINALIZE, "does not support this feature");
-            }
+        let last = others.find(|id| *id != leader).expect("three brokers");
+        for broker in self.run.cluster.all_but(last) {
+            self.replace(broker, &self.new.clone());
         }
-        // A new controller refuses because of the last old node.
-        while self.run.cluster.controller() == third {
-            self.replace(third, &self.old.clone());
+        while self.run.cluster.controller() == last {
+            self.replace(last, &self.old.clone());
         }
-        self.expect_refusal(FINALIZE, &format!("Broker {third} does not support this feature"));
-        self.replace(third, &self.new.clone());
-        self.wait_levels(first_levels);
-        self.expect_refusal("quorum remove-controller --controller-id 1", "kraft.version");
+        self.create_acl();
+        assert_ne!(self.run.cluster.controller(), last, "the old node has become the controller");
+        let refusal = self.run.cluster.tool_output(FINALIZE).expect_err("an old node runs");
+        assert!(refusal.contains(&format!("{last} only supports")), "{refusal}");
+        // The old version also reads the ACL from its own files.
+        self.replace(last, &self.old.clone());
+        self.replace(last, &self.new.clone());
+        self.wait_level(OLD_LEVEL);
     }
 
-    fn finalize_and_go_back(&mut self, first_levels: &Levels) {
-        let levels = self
-            .finalize()
-            .into_keys()
-            .map(|name| format!(" --feature {name}={}", first_levels.get(&name).unwrap_or(&0)));
-        self.expect_success(&format!("features downgrade{}", String::from_iter(levels)));
-        self.wait_levels(first_levels);
+    /// The old version starts on the files of the new one, and its controller goes on with their ACLs.
+    fn go_back(&mut self) {
         self.replace_all(&self.old.clone());
+        self.create_acl();
+        self.wait_level(OLD_LEVEL);
     }
 
-    fn finalize_and_use(&mut self) {
-        let levels = self.finalize();
-        check_transactions(&self.run.cluster);
-        let node = self.run.cluster.other_than(self.run.cluster.controller());
-        for (verb, voters) in [("remove", 2), ("add", 3)] {
-            self.expect_success(&format!("quorum {verb}-controller --controller-id {node}"));
-            wait::until("the voters to change", MINUTE, || {
-                let count = self.run.cluster.admin().quorum()?.voters.len();
-                if count == voters { Ok(()) } else { Err(format!("{count} voters")) }
-            });
-        }
-        self.expect_refusal("features disable --feature kraft.version", "the voters have changed");
-
-        self.run.strike(node, Cluster::stop);
-        set_version(&mut self.run.cluster, node, &self.old);
-        let outdated = self.run.cluster.node_mut(node);
-        outdated.start();
-        wait::until("the older version to be refused", MINUTE, || {
-            let log = outdated.output();
-            if log.contains("Unable to register because the cluster") { Ok(()) } else { Err(log) }
-        });
-        outdated.kill_if_running();
-        self.start(node, &self.new.clone());
-        self.wait_levels(&levels);
-    }
-
-    /// Shared states, dormant replicas and verified replicas begin under load, on logs that the older
-    /// version wrote.
-    fn allow_large_clusters(&mut self) {
-        self.expect_success("features upgrade --feature millrace.records.version=11");
+    fn upgrade_and_finalize(&mut self) {
+        self.replace_all(&self.new.clone());
+        // A controller registers a moment after its start.
+        wait::until(FINALIZE, MINUTE, || self.run.cluster.tool_output(FINALIZE));
+        self.wait_level(NEW_LEVEL);
+        self.expect_old_version_refused();
+        // Replicas that both versions have written become dormant under load.
         for broker in self.run.cluster.ids() {
             self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
             self.replace(broker, &self.new.clone());
         }
     }
 
-    fn finalize(&self) -> Levels {
-        self.expect_success(FINALIZE);
-        let newest = newest_levels();
-        self.wait_levels(&newest);
-        newest
+    fn expect_old_version_refused(&mut self) {
+        let id = self.run.cluster.other_than(self.run.cluster.controller());
+        self.run.strike(id, Cluster::stop);
+        let node = self.run.cluster.node_mut(id);
+        node.set_system(self.old.clone());
+        node.start();
+        wait::until("the older version to be refused", MINUTE, || {
+            let log = node.output();
+            if log.contains("Unable to register because") { Ok(()) } else { Err(log) }
+        });
+        node.kill_if_running();
+        self.start(id, &self.new.clone());
     }
 
     fn replace_all(&mut self, system: &System) {
@@ -257,7 +195,7 @@ impl Upgrade {
     fn start(&mut self, broker: NodeId, system: &System) {
         let cluster = &mut self.run.cluster;
         let segments = FirstSegments::hold(cluster, broker, TOPIC);
-        set_version(cluster, broker, system);
+        cluster.node_mut(broker).set_system(system.clone());
         cluster.restart(broker);
         cluster.wait_known();
         cluster.wait_in_sync(TOPIC, MINUTE);
@@ -267,64 +205,58 @@ impl Upgrade {
         self.group.wait_progress(20);
         self.restarts += 1;
         change_metadata(cluster, &format!("restart-{}", self.restarts));
+        check_transactions(cluster);
+        self.wait_acls();
     }
 
-    fn versions_at(&self, broker: NodeId) -> ApiVersionsResponse {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name("upgrade".into())
-            .with_client_software_version("1".into());
-        let broker = Admin::new(vec![self.run.cluster.node(broker).client_port()]);
-        // Before version 4 the answer leaves out features whose lowest level is 0.
-        broker.ask(&request, 4).expect("the broker answers")
+    /// Creates an ACL for a topic that the load does not use.
+    fn create_acl(&mut self) {
+        self.acls += 1;
+        let line = format!(
+            "acls --add --allow-principal User:reader --operation Read --topic guarded-{}",
+            self.acls
+        );
+        self.run.cluster.tool_output(&line).expect("the ACL is created");
+        self.wait_acls();
     }
 
-    /// The features whose newest level a broker does not support.
-    fn features_lacking_at(&self, broker: NodeId) -> Vec<String> {
-        let supported = self.versions_at(broker).supported_features;
-        let mut levels = newest_levels();
-        levels.retain(|name, level| {
-            !supported.iter().any(|key| key.name.as_str() == name && key.max_version >= *level)
-        });
-        levels.into_keys().collect()
-    }
-
-    fn levels_at(&self, broker: NodeId) -> Levels {
-        let features = self.versions_at(broker).finalized_features;
-        features.iter().map(|key| (key.name.to_string(), key.max_version_level)).collect()
-    }
-
-    fn wait_levels(&self, expected: &Levels) {
-        for broker in self.run.cluster.ids() {
-            wait::until(&format!("the levels {expected:?}"), MINUTE, || {
-                let levels = self.levels_at(broker);
-                if levels == *expected { Ok(()) } else { Err(format!("{levels:?}")) }
+    /// Waits until every broker has all ACLs.
+    fn wait_acls(&self) {
+        const ANY: i8 = 1;
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        for broker in each_broker(&self.run.cluster) {
+            wait::until("a broker to have all ACLs", MINUTE, || {
+                let found = broker.ask(&request, 2)?;
+                let has_all = found.error_code == 0 && found.resources.len() == self.acls;
+                if has_all { Ok(()) } else { Err(format!("{found:?}")) }
             });
         }
     }
 
-    /// Repeats the command, because a controller registers a moment after its start.
-    fn expect_success(&self, line: &str) {
-        wait::until(line, MINUTE, || self.command(line));
+    /// Waits until every broker has this level of [`FEATURE`].
+    fn wait_level(&self, level: i16) {
+        let cluster = &self.run.cluster;
+        let finalized = format!("FinalizedVersionLevel: {level} ");
+        for broker in cluster.ids() {
+            wait::until(&format!("level {level} on broker {broker}"), MINUTE, || {
+                let all = cluster.tool_output(&format!("features describe --node-id {broker}"))?;
+                let has_level = |line: &str| line.contains(FEATURE) && line.contains(&finalized);
+                if all.lines().any(has_level) { Ok(()) } else { Err(all) }
+            });
+        }
     }
+}
 
-    fn expect_refusal(&self, line: &str, reason: &str) {
-        let printed = self.command(line).expect_err(line);
-        assert!(printed.contains(reason), "{printed}");
-    }
-
-    /// Runs a command of the new version. The error is what it printed.
-    fn command(&self, line: &str) -> Result<(), String> {
-        let System::Millrace { binary } = &self.new else { panic!("the test needs Millrace") };
-        let (verb, rest) = line.split_once(' ').expect("a verb has arguments");
-        let mut command = Command::new(binary);
-        command.args([verb, "--bootstrap-server", &self.run.cluster.bootstrap()]);
-        command.args(rest.split(' '));
-        let output = output_within(command, MINUTE);
-        let printed =
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        eprintln!("$ millrace {line}\n{printed}");
-        if output.status.success() { Ok(()) } else { Err(printed) }
-    }
+/// For each broker, a client that asks only that broker.
+fn each_broker(cluster: &Cluster) -> impl Iterator<Item = Admin> {
+    cluster.ids().into_iter().map(|id| Admin::new(vec![cluster.node(id).client_port()]))
 }
 
 /// Creates and configures a topic, which every broker must have applied then.
@@ -344,20 +276,13 @@ fn change_metadata(cluster: &Cluster, name: &str) {
     cluster.wait_voters_caught_up(MINUTE);
 }
 
-/// Brokers with transactions refuse them as long as another broker has none.
+/// Every broker names a transaction coordinator.
 fn check_transactions(cluster: &Cluster) {
-    let ports = cluster.ids().into_iter().map(|id| cluster.node(id).client_port());
-    let brokers = ports.map(|port| Admin::new(vec![port]));
-    let (with, without): (Vec<_>, Vec<_>) = brokers.partition(|broker| {
-        let served = broker.ask(&ApiVersionsRequest::default(), 0).expect("the broker answers");
-        served.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn as i16)
-    });
-    let expected = if without.is_empty() { 0 } else { ResponseError::UnsupportedVersion.code() };
     let find = FindCoordinatorRequest::default().with_key("id".into()).with_key_type(1);
-    for broker in with {
-        wait::until("the answer to a transactional producer", MINUTE, || {
+    for broker in each_broker(cluster) {
+        wait::until("the response to a transactional producer", MINUTE, || {
             let found = broker.ask(&find, 3)?;
-            if found.error_code == expected { Ok(()) } else { Err(format!("{found:?}")) }
+            if found.error_code == 0 { Ok(()) } else { Err(format!("{found:?}")) }
         });
     }
 }

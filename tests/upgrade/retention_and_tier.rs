@@ -1,5 +1,4 @@
-//! Brokers of the older version confirm neither clocks nor stores. Beside them, retention and uploads must go on,
-//! whichever version leads the partition and the quorum. The older version needs tiers, which came with 0.3.0.
+//! Retention and uploads go on in a mixed cluster, whichever version leads the partition and the quorum.
 
 use std::fs::{self, File};
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use millrace_protocol::hash::partition_for_key;
 use millrace_testkit::{Cluster, Options, System, wait};
 
-use crate::versions::set_version;
+use crate::versions::old_version;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// One partition for each broker to lead.
@@ -57,8 +56,7 @@ fn retention_and_uploads_go_on_in_a_mixed_cluster() {
         .with("remote.log.manager.task.interval.ms", "100")
         .with("log.initial.task.delay.ms", "0")
         .with("log.retention.check.interval.ms", "100");
-    let release = std::env::var_os("MILLRACE_OLD_BIN").expect("`tests/run upgrade` sets it");
-    let old = System::of_binary(release.into());
+    let old = old_version();
     options.system = old.clone();
     let mut cluster = Cluster::start(&options);
     let tier = "--config remote.storage.enable=true --config local.retention.ms=1";
@@ -72,7 +70,7 @@ fn retention_and_uploads_go_on_in_a_mixed_cluster() {
     let steps = [(1, &new), (2, &old), (3, &old), (2, &new), (3, &old), (3, &new), (1, &old)];
     for ((id, system), count) in steps.into_iter().zip(2..) {
         cluster.stop(id);
-        set_version(&mut cluster, id, system);
+        cluster.node_mut(id).set_system(system.clone());
         cluster.restart(id);
         write_and_expire(&cluster, count);
     }
