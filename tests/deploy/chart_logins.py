@@ -99,7 +99,7 @@ def assert_warnings(text: str, prefix: str, expected: list[str]) -> None:
 @contextmanager
 def api_server(objects: dict[str, Json]) -> Iterator[list[str]]:
     """A mock of Kubernetes' API, with these objects by their path in the namespace. Yields the options for a dry run against it."""
-    kinds = {"v1": ["ConfigMap", "Secret", "Service", "PersistentVolumeClaim"], "apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"]}
+    kinds = {"v1": ["ConfigMap", "Secret", "Service", "PersistentVolumeClaim", "Pod"], "apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"]}
     groups = [{"name": name, "versions": [{"groupVersion": f"{name}/v1", "version": "v1"}]} for name in ("apps", "policy")]
     answers: dict[str, Json] = {
         "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
@@ -112,8 +112,10 @@ def api_server(objects: dict[str, Json]) -> Iterator[list[str]]:
         answers["/api/v1" if version == "v1" else f"/apis/{version}"] = {"groupVersion": version, "resources": resources}
     objects = {"configmaps/kube-root-ca.crt": {}, **objects}
     for path, fields in objects.items():
-        [kind] = [kind for kind in kinds["v1"] if path.startswith(kind.lower())]
-        answers[f"/api/v1/namespaces/shop/{path}"] = {"apiVersion": "v1", "kind": kind, "metadata": {"name": path.split("/")[1]}} | fields
+        plural, name = path.split("/")
+        [(version, kind)] = [(version, kind) for version, names in kinds.items() for kind in names if plural == f"{kind.lower()}s"]
+        root = "/api/v1" if version == "v1" else f"/apis/{version}"
+        answers[f"{root}/namespaces/shop/{path}"] = {"apiVersion": version, "kind": kind, "metadata": {"name": name}} | fields
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -127,7 +129,7 @@ def api_server(objects: dict[str, Json]) -> Iterator[list[str]]:
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
         cluster = {"name": "mock", "cluster": {"server": f"http://127.0.0.1:{server.server_port}"}}
         context = {"name": "mock", "context": {"cluster": "mock"}}
         Path("kubeconfig").write_text(json.dumps({"clusters": [cluster], "contexts": [context], "current-context": "mock"}))
@@ -157,8 +159,7 @@ def with_kubernetes() -> None:
         ({}, OWN_LOGINS, f"{SASL} token", []),
         (release({"auth": "true"}), {}, EVERYTHING, []),
         (release({"auth": "false"}), {}, NOTHING, [NO_LOGIN]),
-        (release({"controllers": "3"}), {}, NOTHING, [NO_LOGIN]),
-        (release({"controllers": "3"}), SECOND_PORT, SASL, ["the listener OTHER needs no login", NO_TOKEN]),
+        (release({"auth": "false", "keepsOpenPorts": "true"}), SECOND_PORT, SASL, ["the listener OTHER needs no login", NO_TOKEN]),
     ]
     for objects, values, expected, warnings in cases:
         with api_server(objects) as options:
@@ -169,9 +170,14 @@ def with_kubernetes() -> None:
         assert_warnings(notes, "", warnings)
     with api_server({}) as options:
         assert "OTHER would accept clients without a login" in helm("install", SECOND_PORT, *options).stderr
-    with api_server({"persistentvolumeclaims/data-kafka-1": {}}) as options:
+    claim: dict[str, Json] = {"persistentvolumeclaims/data-kafka-1": {}}
+    with api_server(claim) as options:
         assert "is left from an earlier release" in helm("install", {}, *options).stderr
         rendered(helm("install", {"auth": {"enabled": True}}, *options))
+    with api_server(claim | release({"controllers": "3"})) as options:
+        assert "set auth.enabled to true if" in helm("install", {}, *options).stderr
+        manifest = rendered(helm("install", SECOND_PORT | {"auth": {"enabled": False}}, *options))
+        assert_warnings(manifest, "# ", ["the listener OTHER needs no login", NO_TOKEN])
 
 
 def with_generated_secrets_named() -> None:

@@ -2,24 +2,25 @@
 
     tests/run kubernetes [SITUATION...]
 
-    upgrade    a release of the chart of 0.3.0 becomes one of this chart, and stays without logins
+    upgrade    a release of 0.5.0 becomes one of this chart, and stays without logins
     secure     an open release gets logins, and no port stays open
     install    the secured values of the manual: `helm test`, commands in a pod, the token of the metrics
     outside    Kafka's protocol, MQTT and HTTP at node ports; the console
     values     topics, users, ACLs and settings change; impossible changes fail with their reason
     evict      an evicted broker serves on while another one lags
+    unready    while a pod is not ready, an upgrade may not restart the others, and a rollback works
     lose-one   a volume is lost
     lose-two   two volumes of three are lost, and the quorum is recovered
     fill       all volumes are full
     scale      a broker is added, and removed only once it is drained
     schemas    the schema registry takes a schema from a user, and none without a login
     mirror     a mirror copies a topic of another release
-    own-tls    a release of the chart of 0.3.0 whose TLS comes from `config` is upgraded
+    own-tls    a release of 0.5.0 whose TLS comes from `config` is upgraded, and keeps its open metrics
     default    a new release demands a login at each port, and its notes lead to the password
     grow       one node becomes three
 
 Needs root, Debian 12 with cgroup v1, micromamba, and the repository's history; it installs the rest. MILLRACE_BIN names the binary
-(default: target/dist/millrace), and MILLRACE_OLD_BIN the one from which `upgrade` begins (default: the same).
+(default: target/release/millrace), and MILLRACE_OLD_BIN the one from which `upgrade` begins (default: the same).
 """
 import base64, fcntl, json, os, re, signal, subprocess, sys, tempfile, time
 from collections.abc import Callable
@@ -31,8 +32,8 @@ from kubernetes_release import HOME, IMAGE, SERVICE, Release, get, helm, host, k
 from packages import BINARY, CHART, TOP, Json, parse_yaml, tls_secret
 from processes import end_all, output_of as run
 
-# The last commit whose chart had neither jobs nor logins.
-OLD_CHART = "63256359"
+# Release 0.5.0.
+OLD_CHART = "baeedf45"
 OLD_BINARY = Path(os.environ.get("MILLRACE_OLD_BIN", BINARY)).resolve()
 NEW_IMAGE = {"image": {"repository": IMAGE, "tag": "new"}}
 ONE_NODE = {"replicas": 1, "controllers": 1}
@@ -52,7 +53,8 @@ def install_old(release: Release, values: Json) -> None:
 
 
 def upgrade(release: Release) -> None:
-    install_old(release, {})
+    install_old(release, {"auth": {"enabled": False}})
+    del release.values["auth"]
     assert "WARNING: clients need no login" in release.upgrade("--dry-run=server")
     millrace("topics create orders --partitions 6")
     release.client = {"bootstrap.servers": f"{SERVICE}:9092"}
@@ -171,6 +173,20 @@ def evict(release: Release) -> None:
         assert get("pod kafka-1")["metadata"]["uid"] != evicted
 
 
+def unready(release: Release) -> None:
+    pod = get("pod kafka-2")["metadata"]["uid"]
+    kubectl("cordon --selector kubernetes.io/hostname")
+    kubectl("delete pod kafka-0")
+    release.refuses("--set podLabels.team=shop", "kafka-0 is not ready")
+    # The pods of the jobs could not be scheduled either.
+    release.upgrade("--no-hooks --dry-run=server --set podLabels.team=shop,ignoreUnreadyPods={0}")
+    release.upgrade("--no-hooks")
+    helm("rollback kafka --no-hooks")
+    kubectl("uncordon --selector kubernetes.io/hostname")
+    wait_ready()
+    assert get("pod kafka-2")["metadata"]["uid"] == pod
+
+
 def volume(pod: int) -> str:
     return get(f"pv {get(f'pvc data-kafka-{pod}')['spec']['volumeName']}")["spec"]["local"]["path"]
 
@@ -285,6 +301,8 @@ def own_tls(release: Release) -> None:
     install_old(release, ONE_NODE | {"config": config, "extraEnv": [{"name": "AUTHORITY", "value": "/keys/ca.crt"}],
                                      "extraVolumes": [{"name": "keys", "secret": {"secretName": "kafka-tls"}}],
                                      "extraVolumeMounts": [{"name": "keys", "mountPath": "/keys"}]})
+    # A release has this entry if it had these logins before the chart protected the metrics.
+    kubectl("patch configmap kafka --patch", json.dumps({"data": {"keepsOpenPorts": "true"}}))
     assert "WARNING: the metrics need no token" in release.upgrade("--wait --set topics[0].name=orders")
     assert "orders" in millrace("topics list")
     helm("test kafka")
@@ -309,9 +327,6 @@ def default(release: Release) -> None:
     own = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,OTHER:PLAINTEXT"}
     assert "token in the Secret other-metrics" in (planned := plan("", own)) and "authorizer.class" not in planned
     assert "OTHER would accept clients without a login" in plan("", own | {"listeners": "${env:POD_LISTENERS},OTHER://:9095"}, status=1)
-    # A secured release of chart 0.3.0 lacks this entry.
-    kubectl("patch configmap kafka --patch", json.dumps({"data": {"auth": None}}))
-    assert "password of the user admin" in release.upgrade("--dry-run=server")
     helm("uninstall kafka")
     for options in ("--install", "--install --set external.allowAnonymous=true"):
         release.refuses(options, "data-kafka-0 is left from an earlier release")
@@ -327,7 +342,7 @@ def grow(release: Release) -> None:
     assert "still have replicas: 1 2." in (error := helm("rollback kafka 1", status=1)), error
 
 
-SECURED = [install, outside, values, evict, lose_one, lose_two, fill, scale, schemas, mirror]
+SECURED = [install, outside, values, evict, unready, lose_one, lose_two, fill, scale, schemas, mirror]
 SITUATIONS: dict[str, Callable[[Release], None]] = {each.__name__.replace("_", "-"): each for each in (upgrade, secure, *SECURED, own_tls, default, grow)}
 
 
@@ -359,7 +374,7 @@ def main() -> None:
     if not set(names) <= set(SITUATIONS):
         sys.exit(__doc__)
     if not BINARY.is_file():
-        sys.exit(f"{BINARY} is missing: cargo build --profile dist, or set MILLRACE_BIN")
+        sys.exit(f"{BINARY} is missing: cargo build --release, or set MILLRACE_BIN")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     os.umask(0o022)
     HOME.mkdir(parents=True, exist_ok=True)

@@ -179,6 +179,10 @@ jobs:
 # Use this to run commands on the files of a stopped node.
 maintenance: []
 
+# `helm upgrade` fails if it would restart a ready pod while another pod is not ready.
+# To upgrade anyway, list the numbers of the pods that are not ready, for example [0]. The cluster may then stop accepting writes.
+ignoreUnreadyPods: []
+
 # A Secret whose key `secret` is the node secret, which the nodes use to authenticate each other.
 # If empty, the chart creates the Secret NAME-nodes and keeps it across upgrades.
 # `helm template` and tools such as Argo CD need this value.

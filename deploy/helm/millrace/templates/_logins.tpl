@@ -69,10 +69,6 @@ Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an i
       {{- fail "Helm cannot see the cluster, as with helm template or Argo CD, so the chart cannot tell whether clients must log in; set auth.enabled=true with your own Secrets in nodeSecretName, auth.secretName and monitoring.tokenSecretName, or auth.enabled=false with nodeSecretName if the cluster has no logins or sets them up in config" }}
     {{- else if hasKey $installed.data "auth" }}
       {{- $isOn = eq $installed.data.auth "true" }}
-    {{- else if $installed.data }}
-      {{- /* Chart 0.3.0 kept no such note. Its test logged in as a user exactly if auth was on. */}}
-      {{- $test := get $installed.data "test.properties" }}
-      {{- $isOn = and (contains "security.protocol=SASL_" $test) (not (contains "millrace.node.secret" $test)) }}
     {{- else }}
       {{- range until (int .Values.replicas) }}
         {{- $claim := printf "data-%s-%d" (include "millrace.name" $) . }}
@@ -90,7 +86,7 @@ Empty unless auth is on. `auto` turns auth on for a new cluster, and leaves an i
 
 {{/*
 Empty unless the metrics and further listeners may stay open beside logins of `config`. That is so for a release that had
-such logins before chart 0.4.0: closing these ports would lock its users out.
+such logins before the chart closed these ports: closing them now would lock its users out.
 */}}
 {{- define "millrace.keepsOpenPorts" -}}
 {{- if and (include "millrace.ownLogins" .) (not (include "millrace.auth" .)) }}

@@ -1,6 +1,7 @@
 {{- include "millrace.checkValues" . }}
 {{- include "millrace.checkSecrets" . }}
 {{- include "millrace.checkChanges" . }}
+{{- include "millrace.checkRestarts" . }}
 {{- include "millrace.warnings" . | replace "\n" "\n# " }}
 apiVersion: v1
 kind: ConfigMap
