@@ -18,8 +18,8 @@ ARG MILLRACE_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
     && target=$(rustc --print host-tuple) \
-    && cargo build --profile dist --locked --package millrace-cli --target "$target" \
-    && mkdir -p /out/data && strip -o /out/millrace "target/$target/dist/millrace" \
+    && cargo build --release --locked --package millrace-cli --target "$target" \
+    && mkdir -p /out/data && strip -o /out/millrace "target/$target/release/millrace" \
     && deploy/collect-licenses /out/millrace /out/licenses
 
 FROM scratch AS prebuilt

@@ -38,9 +38,9 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # tests/run gets Go and cargo-deny with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -51,22 +51,22 @@ jobs:
           cache-directories: ~/.cache/millrace-tests
       - run: tests/run ${{ matrix.parts }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-logs-${{ strategy.job-index }}
           path: |
             target/test-logs
             !target/test-logs/millrace
 
-  # No test builds the profile of the packages.
-  dist:
+  # No test builds the profile that users install.
+  release-build:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v4
-      - run: cargo build --locked --profile dist --package millrace-cli
+      - uses: actions/checkout@v7
+      - run: cargo build --locked --release --package millrace-cli
 
   # The repetitions for which a run of .ci/run has no time. Together, the parts are `tests/run soak`.
   soak:
@@ -82,15 +82,15 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The part `quiet` gets Go with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: tests/run ${{ matrix.part }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: soak-logs-${{ matrix.part }}
           path: |
@@ -101,8 +101,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
         with:
           environment-name: deny
           create-args: cargo-deny

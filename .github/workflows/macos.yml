@@ -22,7 +22,7 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
       - run: cargo build --locked --bin millrace
@@ -54,7 +54,7 @@ jobs:
           --package millrace-model --package millrace-protocol --package millrace-metadata
           --package millrace-replication --package millrace-coordinator --package millrace-queue
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: macos-broker-logs
           path: ${{ runner.temp }}/dev/broker-*/output

@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: The tag names the version
         if: github.event_name == 'push'
         run: |
@@ -30,14 +30,15 @@ jobs:
       # The binary of the package and the image needs the libc with which it is built. That must not be newer than Debian 12's.
       - run: >-
           docker run --rm --volume "$PWD:/src" --workdir /src --env MILLRACE_COMMIT="$GITHUB_SHA"
+          --env DEBEMAIL="$GITHUB_REPOSITORY_OWNER@users.noreply.github.com"
           rust:1.100-bookworm deploy/release dist ${{ matrix.part }}
       - run: sudo chown -R "$USER" dist target
       - if: matrix.part == 'deb'
-        run: deploy/release --binary target/*/dist/millrace dist image
+        run: deploy/release --binary target/*/release/millrace dist image
       - name: The archive runs three brokers
         if: matrix.part == 'archive'
         run: MILLRACE_RELEASE=$PWD/dist tests/run packages archive
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-${{ strategy.job-index }}
           path: dist/millrace*
@@ -50,16 +51,16 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: azure/setup-helm@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: azure/setup-helm@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: files-*
           path: dist
           merge-multiple: true
       - run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
       - run: deploy/release --repository "$IMAGE" dist chart
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: dist

@@ -1,4 +1,4 @@
-//! Compiles every file of `proto/` into services and messages; needs no protoc.
+//! Compiles every file of the repository's `proto/` into services and messages; needs no protoc.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::{env, fs};
 
 fn main() -> Result<(), Box<dyn Error>> {
     // Read at run time, since the checkout may have moved after this script was compiled.
-    let top = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("proto");
+    let top = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     println!("cargo::rerun-if-changed={}", top.display());
     let mut files: Vec<PathBuf> = fs::read_dir(&top)?
         .map(|entry| entry.map(|entry| entry.path()))

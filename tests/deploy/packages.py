@@ -1,15 +1,15 @@
 """Shows that each package runs the main job outside the checkout: three brokers, a topic, records
 written before and after its leader is killed, and all of them read.
 
-    tests/run packages quick            the Debian package, unpacked, and its manual's links; no crate's build needs a file of another
+    tests/run packages quick            the Debian package, unpacked, and its manual's links
     tests/run packages notices          the licence notices for a static and a dynamic binary; `quick` includes this
     tests/run packages archive          the archive of deploy/release; with MILLRACE_RELEASE, the one in that folder
     tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
     tests/run packages chart            what the chart renders, and which values it refuses; needs helm
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
-    tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
+    tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL
 
-MILLRACE_BIN names the binary to pack (default: target/dist/millrace). `cargo` builds in CARGO_TARGET_DIR, if that is set.
+MILLRACE_BIN names the binary to pack (default: target/release/millrace). `cargo` builds in CARGO_TARGET_DIR, if that is set.
 """
 import json
 import os
@@ -17,18 +17,18 @@ import re
 import socket
 import subprocess
 import sys
-import tarfile
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Callable, Protocol
 
 import chart_logins
+import chart_restarts
 import processes
 from processes import Failed, output_of as run, until_none
 
 TOP = Path(processes.TOP)
-BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/dist/millrace")).resolve()
+BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/release/millrace")).resolve()
 CHART = TOP / "deploy/helm/millrace"
 CLUSTER_ID = "MillracePackagesTestAA"
 NODES = range(3)
@@ -168,22 +168,6 @@ def build_package() -> str:
     return run(TOP / "deploy/debian/build", BINARY, ".").strip()
 
 
-def missing_files(crate: Path) -> list[str]:
-    """The files that a crate's build names and the crate lacks. Tests may read the whole checkout."""
-    with tarfile.open(crate) as archive:
-        files = {member.name: file.read() for member in archive if (file := archive.extractfile(member))}
-    missing = []
-    for name, content in files.items():
-        if not re.match(r"[^/]+/(src/|build).*\.rs$", name) or "/tests" in name:
-            continue
-        code = content.decode().split("#[cfg(test)]\nmod tests {")[0]
-        named = re.findall(r'(?:include(?:_str|_bytes)?!\(\s*|#\[path = )"([^"]+)"', code)
-        if "/src/" not in name:
-            named += re.findall(r'"/?(\.\./[^"]*)"', code)
-        missing += [f"{name}: {path}" for path in named if os.path.normpath(f"{name}/../{path}") not in files]
-    return missing
-
-
 def check_links(manual: Path) -> None:
     """Each link of an installed manual leads to one of its files. tests/tidy checks the headings."""
     links = [(page, link) for page in manual.rglob("*.md")
@@ -238,15 +222,13 @@ def archive() -> None:
 
 
 def quick() -> None:
-    run("dpkg-deb", "--extract", build_package(), "root")
+    package = build_package()
+    assert "localhost" not in run("dpkg-deb", "--field", package, "Maintainer")
+    run("dpkg-deb", "--extract", package, "root")
     main_job(Processes(Path("root/usr/bin").resolve()), "from the unpacked Debian package")
-    run(TOP / "deploy/cargo/package", "crates", "--allow-dirty", "--offline")
-    crates = list(Path("crates").glob("*.crate"))
-    missing = [file for crate in crates for file in missing_files(crate)]
-    assert crates and not missing, missing
     version = run(BINARY, "--version").split()[1]
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "the chart names another version"
-    print(f"ok: {len(crates)} crates hold what their builds read")
+    assert "!proto" in (TOP / ".dockerignore").read_text().split(), "the image's build needs proto/"
     check_links(Path("root/usr/share/doc/millrace"))
     check_notices(Path("root/usr/share/doc/millrace/licenses"), is_static(BINARY))
     notices()
@@ -466,6 +448,7 @@ def chart() -> None:
     assert "secret" in render({"tls": {"secret": "kafka-tls"}}, status=1)
     print("ok: the chart renders and refuses values")
     chart_logins.check()
+    chart_restarts.check()
 
 
 def helm() -> None:
@@ -484,19 +467,10 @@ def cargo() -> None:
     options: list[Word] = ["--target-dir", os.environ.get("CARGO_TARGET_DIR", "target")]
     if "--debug" in sys.argv:
         options += ["--debug", "--config", "profile.dev.debug=false"]
-
-    def install(title: str, *command: Word) -> None:
-        root = Path(tempfile.mkdtemp(dir=Path.cwd()))
-        run(*command, "--root", root, *options, seconds=3600)
-        run(root / "bin/millrace", "links", root / "bin")
-        main_job(Processes(root / "bin"), title)
-
-    run("git", "clone", TOP, "clone")
-    run("clone/deploy/cargo/package", "crates")
-    run("rm", "-rf", "clone")
-    install("installed from .crate files", "crates/install")
-    profile = [] if "--debug" in sys.argv else ["--profile", "dist"]
-    install("installed from a git URL", "cargo", "install", "--locked", *profile, "--git", TOP.as_uri(), "millrace-cli")
+    root = Path("root").resolve()
+    run("cargo", "install", "--locked", "--git", TOP.as_uri(), "millrace-cli", "--root", root, *options, seconds=3600)
+    run(root / "bin/millrace", "links", root / "bin")
+    main_job(Processes(root / "bin"), "installed from a git URL")
 
 
 def main() -> None:

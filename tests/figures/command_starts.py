@@ -1,6 +1,6 @@
 """Measures how long each command takes from its start to its end, and fails above 20 ms.
 
-    tests/run figures command-starts        with target/dist/millrace, or with MILLRACE_BIN
+    tests/run figures command-starts        with target/release/millrace, or with MILLRACE_BIN
 
 Every stock name runs with --help. Those that answer a question also ask a broker on this machine.
 """

@@ -30,7 +30,7 @@ pub enum Traffic {
     TxnResponses,
     /// A leader's batches.
     Replication,
-    /// The requests of `rpc/proto/queues.proto`.
+    /// The requests of `proto/queues.proto`.
     QueueRequests,
 }
 

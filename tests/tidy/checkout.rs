@@ -12,7 +12,7 @@ const LF_EVERYWHERE: &str = "* text=auto eol=lf";
 /// Kafka's command names for a checkout on Linux or macOS. No build reads them.
 const FOLDER_OF_LINKS: &str = "deploy/bin";
 
-/// Each original, and its copy in a crate or chart that is packed without the rest of the tree.
+/// Each original, and its copy in the crate that embeds it or in the chart that is packed with it.
 const COPIES: [(&str, &str); 2] = [
     ("deploy/config/server.properties", "crates/config/src/default.properties"),
     ("deploy/monitoring/alerts.yml", "deploy/helm/millrace/files/alerts.yml"),
@@ -29,8 +29,8 @@ fn every_checkout_has_lf_line_endings() {
 
 #[test]
 fn no_build_depends_on_a_symbolic_link() {
-    let found = ["crates", "deploy"].iter().flat_map(|folder| links_below(&top().join(folder)));
-    crate::expect_none(found.collect());
+    let found = ["crates", "deploy", "proto"].map(|folder| links_below(&top().join(folder)));
+    crate::expect_none(found.concat());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The quorum's encodings: how openraft's values look on the wire and on disk.
 //!
-//! Both use the messages of `rpc/proto/raft.proto`, not openraft's own serialization, so an upgrade of
+//! Both use the messages of `proto/raft.proto`, not openraft's own serialization, so an upgrade of
 //! openraft changes neither.
 
 use std::time::Duration;

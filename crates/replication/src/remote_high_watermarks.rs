@@ -11,7 +11,7 @@ use millrace_rpc::{ChannelPurpose, IncomingMessages, OutgoingMessages};
 use crate::shared::ReplicationContext;
 use crate::wire;
 
-/// The method's name in `rpc/proto/`.
+/// The method's name in `proto/`.
 pub(crate) const METHOD: &str = "Ends";
 
 /// Asks a leader; see [`crate::Replicas::fetch_high_watermarks`].

@@ -1,4 +1,4 @@
-//! Carries the requests of `rpc/proto/queues.proto` to other brokers, and responds to theirs.
+//! Carries the requests of `proto/queues.proto` to other brokers, and responds to theirs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ fn decode_operation(wire: &proto::Operation) -> Option<(PartitionId, Operation)>
     Some((decode_partition(wire.partition.as_ref())?, operation))
 }
 
-/// The service of `rpc/proto/queues.proto`.
+/// The service of `proto/queues.proto`.
 #[derive(Clone)]
 pub(super) struct Service(Arc<Queues>);
 

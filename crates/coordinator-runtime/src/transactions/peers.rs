@@ -60,7 +60,7 @@ impl Transactions {
     }
 }
 
-/// The service of `rpc/proto/transactions.proto`.
+/// The service of `proto/transactions.proto`.
 #[derive(Clone)]
 pub(super) struct Service(Arc<Transactions>);
 

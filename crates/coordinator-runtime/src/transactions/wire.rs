@@ -1,4 +1,4 @@
-//! Requests and responses of `rpc/proto/transactions.proto`.
+//! Requests and responses of `proto/transactions.proto`.
 
 use bytes::Bytes;
 use millrace_coordinator::txn::Producer;

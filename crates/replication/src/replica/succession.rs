@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::shared::ReplicationContext;
 use crate::wire;
 
-/// The method's name in `rpc/proto/`.
+/// The method's name in `proto/`.
 pub(crate) const METHOD: &str = "Succession";
 
 /// How long producers wait for the successor's answer. A successor needs one round of replication;

@@ -6,7 +6,7 @@ use millrace_rpc::proto::replication as proto;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-/// `LeaderMessage.appends` and `Append.batches` in `rpc/proto/replication.proto`.
+/// `LeaderMessage.appends` and `Append.batches` in `proto/replication.proto`.
 const APPENDS: u32 = 3;
 const BATCHES: u32 = 6;
 

@@ -2,7 +2,7 @@
 //!
 //! - 2: PRODUCER_FENCED (KIP-588); 3: flexible;
 //! - 4: for brokers only, with several transactions and `verifyOnly`; 5: TRANSACTION_ABORTABLE
-//!   (both KIP-890). Millrace's own brokers use `rpc/proto/transactions.proto` for this.
+//!   (both KIP-890). Millrace's own brokers use `proto/transactions.proto` for this.
 //!
 //! If one partition of a transaction is refused, none is added. A mirror gets CONCURRENT_TRANSACTIONS,
 //! after which producers retry (MIRROR-2).

@@ -23,7 +23,7 @@ use crate::core::{Assignment, Comparison, DormantLog, FollowerRow, IsrChange};
 use crate::shared::{ReplicationContext, request_isr_changes};
 use crate::wire;
 
-/// The method's name in `rpc/proto/`.
+/// The method's name in `proto/`.
 pub(crate) const METHOD: &str = "Compare";
 
 /// The delay before rows are sent again. It doubles while the leader adds none.

@@ -1,6 +1,6 @@
 //! Shared by Kafka's five APIs for the state of share groups, keys 83 to 87.
 //!
-//! Kafka's brokers send them to each other; Millrace's use `rpc/proto/queues.proto`. They serve tools, need
+//! Kafka's brokers send them to each other; Millrace's use `proto/queues.proto`. They serve tools, need
 //! ClusterAction, and reach the state shards of this broker only. A change through them fences the
 //! window of the partition's leader, which then loads the state again.
 
