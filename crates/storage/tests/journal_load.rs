@@ -117,16 +117,18 @@ fn rounds_that_are_too_large_for_the_rest_of_a_file_get_the_journal_back() {
 }
 
 #[test]
-fn large_frames_pass_by_the_page_cache_only_on_a_file_system_that_suits_that() {
+fn frames_of_any_size_pass_by_the_page_cache_only_on_a_file_system_that_suits_that() {
     for suits_direct_writes in [true, false] {
         simulate(async {
             let sim = SimDisk::new(1);
             sim.set_suits_direct_writes(suits_direct_writes);
             let machine = Machine::start(sim, 2, 16 << 20).await;
             machine.warm_up().await;
-            assert_eq!(machine.sim.uncached_writes(), 0);
-            assert_eq!(machine.syncs_of_round(2, 70_000).await, 1);
-            assert_eq!(machine.sim.uncached_writes() > 0, suits_direct_writes);
+            for value_bytes in [100, 70_000] {
+                let before = machine.sim.uncached_writes();
+                assert_eq!(machine.syncs_of_round(2, value_bytes).await, 1);
+                assert_eq!(machine.sim.uncached_writes() - before, u64::from(suits_direct_writes));
+            }
         });
     }
 }

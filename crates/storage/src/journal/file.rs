@@ -19,8 +19,7 @@ const GROWTH_FRAMES: u64 = 32;
 /// The most zeros that a file grows by at a time, and that a cleared file keeps.
 const MAX_GROWTH_BYTES: u64 = 1 << 20;
 
-/// A frame of this size passes by the page cache, which saves CPU and memory. It gets no zeros: such frames soon fill
-/// the file, which is overwritten from then on.
+/// A frame of this size gets no zeros: such frames soon fill the file, which is overwritten from then on.
 const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 pub(super) struct JournalFile {
@@ -95,7 +94,9 @@ impl JournalFile {
             frame.extend(zeros(growth));
             length += growth;
         }
-        let written = if self.suits_direct_writes && bytes >= LARGE_FRAME_BYTES {
+        // While Linux writes changed files back, it throttles all writes from the page cache, also those of a sync.
+        // Direct writes are exempt, so commits go on during a writeback of a thousand segments.
+        let written = if self.suits_direct_writes {
             file.handle.write_uncached(&frame, self.position)
         } else {
             file.handle.write_at(&frame, self.position)
