@@ -35,8 +35,7 @@ pub async fn schemas(cluster: &ClusterClient, topic: &str) -> Result<SchemaCache
 
 fn answer_of(registry: &Registry, path: &str) -> RegistryAnswer {
     let call = Call { method: "GET".to_owned(), path: path.to_owned(), ..Call::default() };
-    let circumstances =
-        Circumstances { max_bytes: usize::MAX, loss: None, is_finalized: true, has_editions: true };
+    let circumstances = Circumstances { max_bytes: usize::MAX, loss: None, has_editions: true };
     match decide(registry, &Question::Call(call), circumstances).reply {
         Reply::Answered(answer) => RegistryAnswer { status: 200, body: answer.body.into() },
         _ => refusal(NOT_FOUND, &format!("{SCHEMAS} lacks the schema")),

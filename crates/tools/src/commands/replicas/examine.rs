@@ -11,7 +11,7 @@ use millrace_model::{BrokerId, ErrorCode, TopicId};
 use super::compare::{Rules, compare};
 use super::findings::Findings;
 use super::limits::{CLOCK_MARGIN_MS, MAX_REPLICAS, MAX_SUSPECTS};
-use super::merge::{Logs, Unreadable};
+use super::merge::Unreadable;
 use super::remote::Remote;
 
 /// What all comparisons of one run share.
