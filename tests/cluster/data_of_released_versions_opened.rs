@@ -160,6 +160,7 @@ fn open(archive: &Path) {
         cluster.restart(1);
         let found = describe(&cluster, sample);
         assert_eq!(found, expected, "{}, {start} start", archive.display());
+        expect_oldest_level(&cluster, archive);
         cluster.stop(1);
         stored::expect_whole_logs(&cluster, 1);
     }
@@ -170,6 +171,15 @@ fn open(archive: &Path) {
     if format >= 2 {
         write_transactions(&cluster, 30);
     }
+}
+
+/// Older metadata rises to level 10 by itself. Only the operator finalizes level 11.
+fn expect_oldest_level(cluster: &Cluster, archive: &Path) {
+    let features = cluster.tool_output("features describe").expect("the broker answers");
+    let records = features.lines().find(|line| line.contains("millrace.records.version"));
+    let level = records.and_then(|line| line.split("FinalizedVersionLevel:").nth(1));
+    let level = level.and_then(|rest| rest.split_whitespace().next());
+    assert_eq!(level, Some("10"), "{}: {features}", archive.display());
 }
 
 /// Writes a data directory and packs it, with what must be found in it.

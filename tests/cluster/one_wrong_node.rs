@@ -183,7 +183,7 @@ impl Site {
             let page = metrics(pages[0].1).map_err(|error| error.to_string())?;
             let start = "millrace_feature_level{feature=\"millrace.records.version\"} ";
             let level = page.lines().find_map(|line| line.strip_prefix(start));
-            level.filter(|level| *level != "0").map(drop).ok_or_else(|| format!("level {level:?}"))
+            level.filter(|level| *level == "11").map(drop).ok_or_else(|| format!("level {level:?}"))
         });
         let labels = match damage {
             Damage::EachFolder => OF_FOLDER.map(|kind| format!("{kind:?}")).to_vec(),

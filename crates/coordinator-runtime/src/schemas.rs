@@ -50,8 +50,6 @@ pub struct Schemas {
     channels: PeerChannels,
     started_at: Instant,
     loss: Mutex<Option<Loss>>,
-    /// Whether a broker of 0.4.0 can no longer lead the registry.
-    is_finalized: AtomicBool,
     /// Whether every broker can serve Protobuf editions.
     has_editions: AtomicBool,
     /// Permits for the threads of each [`Work`].
@@ -92,7 +90,6 @@ impl Schemas {
             quorum,
             channels,
             loss: Mutex::default(),
-            is_finalized: AtomicBool::new(false),
             has_editions: AtomicBool::new(false),
             threads: std::array::from_fn(|_| Arc::new(Semaphore::new(MAX_THREADS))),
             changing: tokio::sync::Mutex::default(),
@@ -112,7 +109,6 @@ impl Schemas {
         });
         let known = *self.loss.lock();
         *self.loss.lock() = seen.map(|seen| known.filter(|known| known.is(seen)).unwrap_or(seen));
-        self.is_finalized.store(image.has_confluent_schema_ids(), Ordering::Relaxed);
         self.has_editions.store(image.is_release_0_6_finalized(), Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }

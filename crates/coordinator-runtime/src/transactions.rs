@@ -4,7 +4,7 @@
 //! - `join`: before a transaction's first batch, the leader asks the coordinator;
 //! - `end`: after its outcome is committed, the coordinator has the leaders write markers;
 //! - `peers`: carries both requests to other brokers;
-//! - `wire`: their form in `rpc/proto/transactions.proto`.
+//! - `wire`: their form in `proto/transactions.proto`.
 
 mod end;
 mod join;
@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_config::{Config, broker};
-use millrace_host::{Budget, Host, log_limited};
-use millrace_metadata::{Delta, Image, feature_names};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
+use millrace_host::{Budget, Host};
+use millrace_metadata::{Delta, Image};
+use millrace_model::{BrokerId, LeaderEpoch, PartitionId};
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
 use millrace_rpc::{ExchangeClient, PeerChannels};
@@ -126,17 +126,4 @@ impl Transactions {
             std::future::pending().await
         }
     }
-}
-
-/// Checks that every registered broker can write markers and hide aborted records.
-///
-/// # Errors
-/// UNSUPPORTED_VERSION, with a sentence for the operator.
-pub fn check_brokers(image: &Image) -> Result<(), (ErrorCode, String)> {
-    let old = image.brokers().find(|broker| !broker.supports(feature_names::TRANSACTION, 1));
-    let Some(old) = old else { return Ok(()) };
-    let why =
-        format!("Broker {} runs a version without transactions; upgrade or unregister it.", old.id);
-    log_limited!(warn, old.id, %why, "refused a transactional producer");
-    Err((ErrorCode::UnsupportedVersion, why))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation};
 
-use crate::feature::{self, FeatureRange};
+use crate::feature::{self, FeatureRange, OLDEST_LEVEL, names};
 use crate::partition::UNASSIGNED_DIRECTORY;
 use crate::unknown::UnknownFields;
 
@@ -32,8 +32,8 @@ pub struct Broker {
     pub incarnation: Incarnation,
     /// Where clients and peers reach it.
     pub listeners: Vec<Listener>,
-    /// The name of the listener on which it serves other nodes. `None` if the broker, or the
-    /// controller that registered it, runs a release without this field.
+    /// The name of the listener on which it serves other nodes. `None` in a stored registration of a
+    /// release without this field.
     pub node_listener: Option<String>,
     /// The values of its properties file that need the agreement of a second broker, by name: the defaults by which
     /// it deletes records, and its safety settings. A safety setting that the file does not name has an empty value.
@@ -88,9 +88,14 @@ impl Broker {
         }
     }
 
-    /// Whether the broker can run this level of a feature.
-    pub fn supports(&self, feature: &str, level: i16) -> bool {
-        feature::supports(&self.features, feature, level)
+    /// Whether the registration is from a release before 0.5.0. Such a broker stays fenced until it registers again.
+    pub(crate) fn is_outdated(&self) -> bool {
+        !feature::supports(&self.features, names::RECORDS, OLDEST_LEVEL)
+    }
+
+    /// Whether the broker may serve once it has applied the image of this version.
+    pub(crate) fn can_be_unfenced_at(&self, applied: ImageVersion) -> bool {
+        applied >= self.registered_at && !self.is_outdated()
     }
 
     /// The listener of this name.

@@ -72,7 +72,7 @@ pub use quotas::{QuotaChange, alter_quotas};
 pub use reassign::{Reassignment, reassign};
 pub use register_broker::{LogList, LogsByDirectory, Registration, register_broker};
 pub use register_controller::register_controller;
-pub use releases::begin_voter_change;
+pub use releases::{begin_voter_change, raise_to_oldest_level};
 pub use scram_users::{ScramChange, alter_scram_users};
 pub use security_limits::check_change_count;
 pub use session::{heartbeat_reply, note_heartbeat};
@@ -174,18 +174,14 @@ impl Draft {
         }
     }
 
-    /// Edits all partitions whose state matches `filter`. Where records for states are allowed, `edit`
-    /// runs once for each state, so it must not depend on a partition's id or epochs.
+    /// Edits all partitions whose state matches `filter`. `edit` runs once for each state, so it
+    /// must not depend on a partition's id or epochs.
     fn change_states(
         &mut self,
         filter: impl Fn(&Image, &SharedState) -> bool,
         edit: impl Fn(&mut Change<'_>),
     ) {
         let image = &self.image;
-        if !image.shares_states() {
-            let ids = image.partitions_where(|count| filter(image, count.state)).map(|(id, _)| id);
-            return self.change_each(ids.collect(), edit);
-        }
         let examples = image.examples_where(|state| filter(image, state));
         let changes = Vec::from_iter(examples.into_iter().filter_map(|id| {
             let mut change = Change::of(image, id);
@@ -203,7 +199,7 @@ impl Draft {
 
     fn finish<T>(mut self, reply: T) -> Decision<T> {
         self.note_registry_loss();
-        Decision { records: lists::merge(&self.image, self.records), reply }
+        Decision { records: lists::merge(self.records), reply }
     }
 }
 

@@ -3,7 +3,7 @@
 use millrace_model::BrokerId;
 
 /// The replicas of one partition whose logs may be wrong, by the kind of doubt. Each list is in the
-/// order of the replicas. All are empty below level 6 of `millrace.records.version`.
+/// order of the replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Doubts {
     /// Members of ISR or ELR whose broker has started without proof of a clean stop. Their files may

@@ -12,8 +12,8 @@ use millrace_model::{
 pub struct Erasure {
     /// The order's random id, which is the salt of its hashes.
     pub id: Uuid,
-    /// The controller gives each order a higher number than all before, from `millrace.records.version` 10 on.
-    /// Earlier orders have 0.
+    /// The controller gives each order a higher number than all before.
+    /// An order has 0 if it was stored below level 10 of `millrace.records.version`.
     pub number: u32,
     /// Who gave the order.
     pub principal: String,
@@ -21,7 +21,7 @@ pub struct Erasure {
     pub ordered_at: Timestamp,
     /// When the last report came, or the order was cancelled; `None` while it is open.
     pub completed_at: Option<Timestamp>,
-    /// Whether an operator has ended the order before all reports came. Needs `millrace.records.version` 8.
+    /// Whether an operator has ended the order before all reports came.
     pub is_cancelled: bool,
     /// The topics. They stay here when a topic is deleted.
     pub topics: Arc<[ErasedTopic]>,
@@ -61,7 +61,7 @@ pub struct ErasureReport {
     pub records: u64,
 }
 
-/// A fact about erasures. Needs `millrace.records.version` 5.
+/// A fact about erasures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErasureRecord {
     /// An order is new, or complete.
@@ -72,7 +72,7 @@ pub enum ErasureRecord {
     Forgotten(Uuid),
     /// Keys were erased from this topic.
     Topic(TopicId),
-    /// A numbered order of this topic is complete, and was not cancelled. Needs `millrace.records.version` 10.
+    /// A numbered order of this topic is complete, and was not cancelled.
     Fulfilled(TopicId, ErasedUpTo),
 }
 

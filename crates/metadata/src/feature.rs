@@ -8,8 +8,7 @@ pub mod names {
     pub const METADATA_VERSION: &str = "metadata.version";
     /// Eligible leader replicas (KIP-966); always on here, whatever its level says.
     pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
-    /// Which types of record the metadata log may hold. Clients do not see this feature. The
-    /// controller raises it when it first needs a newer type, except to the level for large clusters.
+    /// Which data formats the nodes may store and send. Only Millrace's own tools see this feature.
     pub const RECORDS: &str = "millrace.records.version";
     /// Consumer groups (KIP-848).
     pub const GROUP: &str = "group.version";
@@ -46,63 +45,27 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::TRANSACTION, 0, 2),
 ];
 
-/// Short for [`names::RECORDS`].
-pub(crate) const RECORDS_FEATURE: &str = names::RECORDS;
+/// The lowest level of [`names::RECORDS`] at which this build runs: that of release 0.5.0. Stored metadata may have a
+/// lower level, which the active controller raises in its first batch.
+pub const OLDEST_LEVEL: i16 = 10;
 
-/// From [`SHARED_STATES`] on: which of the lower levels of [`RECORDS_FEATURE`] is in use. It decides
-/// whether Kafka's features can be downgraded. Clients neither see nor change it.
-pub(crate) const RECORDS_IN_USE: &str = "millrace.records.in.use";
-
-/// The level of [`RECORDS_FEATURE`] with ACLs, SCRAM users, delegation tokens and quotas.
-pub(crate) const SECURITY_RECORDS: i16 = 1;
-
-/// The level of [`RECORDS_FEATURE`] with address ranges in ACLs and unregistered controllers.
-pub(crate) const KAFKA_4_4_RECORDS: i16 = 2;
-
-/// The level of [`RECORDS_FEATURE`] at which the voters may differ from those of the first start.
-pub(crate) const VOTER_CHANGES: i16 = 3;
-
-/// The level of [`RECORDS_FEATURE`] with records for many partitions, compact snapshots and dormant
-/// replicas. It changes what brokers keep on disk, so only the operator or a new cluster raises it.
-pub(crate) const SHARED_STATES: i16 = 4;
-
-/// The level of [`RECORDS_FEATURE`] with tiers and erasure. Their first use raises it, but only from
-/// [`SHARED_STATES`].
-pub(crate) const TIERS_AND_ERASURE: i16 = 5;
-
-/// The level of [`RECORDS_FEATURE`] at which a partition records its [`Doubts`](crate::Doubts). An older
-/// broker would serve an unverified log, so only the operator or a new cluster raises it.
-pub(crate) const VERIFIED_REPLICAS: i16 = 6;
-
-/// The level of [`RECORDS_FEATURE`] with [`Record::EpochJump`](crate::Record::EpochJump). A controller writes
-/// that record at its start, so only the operator or a new cluster raises the level.
-pub(crate) const EPOCH_JUMPS: i16 = 7;
-
-/// The level of [`RECORDS_FEATURE`] at which a store has an owner. An older broker would delete objects
-/// without asking, so only the operator or a new cluster raises it.
-pub(crate) const STORE_OWNERS: i16 = 8;
-
-/// The level of [`RECORDS_FEATURE`] with the schema registry. An older broker would let clients write to its
-/// topic, and check no record. The first use raises it, but only from [`STORE_OWNERS`].
-pub(crate) const SCHEMA_REGISTRY: i16 = 9;
-
-/// The level of [`RECORDS_FEATURE`] at which erasures have numbers. An older broker would erase a log without
-/// storing the number, so only the operator or a new cluster raises it.
-pub(crate) const NUMBERED_ERASURES: i16 = 10;
-
-/// The level of [`RECORDS_FEATURE`] at which the schema registry gives ids by Confluent's rule. A broker of 0.4.0
-/// would give the same texts other ids when it leads the registry.
-pub(crate) const CONFLUENT_SCHEMA_IDS: i16 = NUMBERED_ERASURES;
-
-/// The level of [`RECORDS_FEATURE`] for everything that release 0.6.0 stores or sends and 0.5.0 cannot read. It ends
+/// The level of [`names::RECORDS`] for everything that release 0.6.0 stores or sends and 0.5.0 cannot read. It ends
 /// the way back to 0.5.0, so only the operator or a new cluster raises it.
 pub(crate) const RELEASE_0_6: i16 = 11;
 
-/// The name of [`FeatureRange::witness`].
-pub(crate) const WITNESS: &str = "millrace.witness";
+/// The feature whose level is the highest [`InUse`] so far. Clients neither see nor change it.
+pub(crate) const RECORDS_IN_USE: &str = "millrace.records.in.use";
 
-/// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
-pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
+/// What a cluster has used. Each value includes the lower ones, and is stored before its first use.
+#[derive(Clone, Copy)]
+pub(crate) enum InUse {
+    /// ACLs, SCRAM users, delegation tokens or quotas. Without this value, a node of 0.5.0 stops at such a record.
+    Security = 1,
+    /// An address range in an ACL, or the removal of a controller. `metadata.version` cannot be downgraded any more.
+    Kafka44 = 2,
+    /// A change of the voters. `kraft.version` cannot be downgraded any more.
+    VoterChanges = 3,
+}
 
 /// From `metadata.version` 4.4-IV1 on, the host of an ACL may be an address range (KIP-1276).
 pub(crate) const LEVEL_WITH_ADDRESS_RANGES: i16 = 32;
@@ -118,7 +81,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, RELEASE_0_6)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(names::RECORDS, OLDEST_LEVEL, RELEASE_0_6)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();
@@ -131,10 +94,10 @@ impl FeatureRange {
         FeatureRange { name: "millrace.tier.store".to_owned(), min: 0, max: 1 }
     }
 
-    /// The further range in the registration of a broker that confirms the clocks and stores of other
-    /// brokers. It is never finalized.
+    /// The further range in the registration of every broker. Without it, a node of 0.5.0 would not let the broker
+    /// confirm clocks and stores. It is never finalized.
     pub fn witness() -> FeatureRange {
-        FeatureRange { name: WITNESS.to_owned(), min: 0, max: 1 }
+        FeatureRange { name: "millrace.witness".to_owned(), min: 0, max: 1 }
     }
 
     /// Whether `level` lies in the range.

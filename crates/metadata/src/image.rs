@@ -26,10 +26,7 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{ReplicationSettings, Resource, ResourceKind};
-use crate::feature::{
-    CONFLUENT_SCHEMA_IDS, EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, RELEASE_0_6, SHARED_STATES,
-    VERIFIED_REPLICAS,
-};
+use crate::feature::{InUse, RECORDS_IN_USE, RELEASE_0_6, names};
 use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
 
@@ -61,7 +58,7 @@ pub struct Topic {
 pub struct Image {
     version: ImageVersion,
     cluster_id: Option<Arc<str>>,
-    /// The voters of a new cluster, until it reaches [`SHARED_STATES`] or an older node registers.
+    /// The voters of a new cluster, until it reaches [`RELEASE_0_6`] or a node without that level registers.
     first_voters: Option<Arc<[BrokerId]>>,
     features: OrdMap<String, i16>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
@@ -102,54 +99,21 @@ impl Image {
     /// The finalized features that clients see.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         let all = self.features.iter().map(|(name, level)| (name.as_str(), *level));
-        all.filter(|(name, _)| ![RECORDS_FEATURE, RECORDS_IN_USE].contains(name))
-    }
-
-    /// Whether brokers may keep dormant replicas: no node of a release without them is registered,
-    /// and none can register any more. Once true, it stays true.
-    pub fn allows_dormant_replicas(&self) -> bool {
-        self.shares_states()
-    }
-
-    /// Whether partitions record their [`Doubts`](crate::Doubts), and followers may claim a leadership.
-    /// Once true, it stays true.
-    pub fn verifies_replicas(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= VERIFIED_REPLICAS
-    }
-
-    /// Whether a controller may raise all leader epochs. Once true, it stays true.
-    pub fn has_epoch_jumps(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= EPOCH_JUMPS
-    }
-
-    /// Whether producer snapshots may name their log. No broker can go back to a release that does not
-    /// know such snapshots. Once true, it stays true.
-    pub fn has_snapshot_tags(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= EPOCH_JUMPS
-    }
-
-    /// Whether one record may change many partitions.
-    pub(crate) fn shares_states(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= SHARED_STATES
-    }
-
-    /// Whether new schemas get their ids by Confluent's rule. Once true, it stays true.
-    pub fn has_confluent_schema_ids(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= CONFLUENT_SCHEMA_IDS
+        all.filter(|(name, _)| ![names::RECORDS, RECORDS_IN_USE].contains(name))
     }
 
     /// Whether the cluster has level 11 of `millrace.records.version`. Until then, a node must write and send only
     /// what release 0.5.0 reads, so that the node can go back without a conversion. Once true, it stays true.
     pub fn is_release_0_6_finalized(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= RELEASE_0_6
+        self.feature(names::RECORDS) >= RELEASE_0_6
     }
 
-    /// The highest level of records below [`SHARED_STATES`] that the cluster has used.
-    pub(crate) fn records_in_use(&self) -> i16 {
-        self.feature(if self.shares_states() { RECORDS_IN_USE } else { RECORDS_FEATURE })
+    /// Whether the cluster has used `what`.
+    pub(crate) fn has_used(&self, what: InUse) -> bool {
+        self.feature(RECORDS_IN_USE) >= what as i16
     }
 
-    /// The voters that a new cluster waits for before it finalizes [`SHARED_STATES`] by itself.
+    /// The voters that a new cluster waits for before it finalizes [`RELEASE_0_6`] by itself.
     pub(crate) fn first_voters(&self) -> Option<&[BrokerId]> {
         self.first_voters.as_deref()
     }
@@ -232,12 +196,10 @@ impl Image {
     }
 
     /// The other brokers that can confirm the clock and the store of `broker` (REPL-33, TIER-23). A broker that
-    /// is down counts while it has replicas. Brokers of release 0.4.0 confirm nothing.
+    /// is down counts while it has replicas.
     pub fn witnesses_of(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers().filter(move |other| {
-            other.id != broker
-                && other.supports(crate::feature::WITNESS, 1)
-                && (!other.fenced || self.load(other.id).replicas > 0)
+            other.id != broker && (!other.fenced || self.load(other.id).replicas > 0)
         })
     }
 

@@ -37,7 +37,7 @@ pub use erasure::{
     Awaited, ErasedTopic, ErasedUpTo, Erasure, ErasureProgress, ErasureRecord, ErasureReport,
     WaitReason,
 };
-pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
+pub use feature::{FeatureRange, OLDEST_LEVEL, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{
     ApplyError, Changed, Delta, ErasureState, Image, Load, PartitionDelta, SnapshotError,
     StateCount, StateDelta, Topic, tier_prefix,

@@ -34,8 +34,7 @@ pub enum Record {
         /// `cluster.id`.
         id: String,
     },
-    /// The cluster was formed by a release with dormant replicas, and may begin to use them without
-    /// the operator. Older releases read this record as a repeated [`Record::Cluster`].
+    /// Like [`Record::Cluster`], for a cluster that may finalize `millrace.records.version` without the operator.
     NewCluster {
         /// `cluster.id`.
         id: String,
@@ -120,9 +119,9 @@ pub enum Record {
     PartitionChange(PartitionChange),
     /// Whole states changed. Each change names one partition, and holds for all partitions that had the
     /// same [`SharedState`](crate::SharedState) and replication settings before this record. Their epochs
-    /// rise as those of the named partition do. Needs `millrace.records.version` 4.
+    /// rise as those of the named partition do.
     StateChanges(Vec<PartitionChange>),
-    /// Several partitions changed alike. Needs `millrace.records.version` 4.
+    /// Several partitions changed alike.
     ListChange {
         /// The change of one partition.
         change: PartitionChange,
@@ -156,7 +155,6 @@ pub enum Record {
         broker_epoch: BrokerEpoch,
     },
     /// Numbers are left out, since lost metadata may have used them. Each partition epoch rises by one.
-    /// Needs `millrace.records.version` 7.
     EpochJump {
         /// By how much each leader epoch rises.
         leader_epochs: i32,
@@ -171,7 +169,7 @@ pub enum Record {
     Erasure(ErasureRecord),
 }
 
-/// A fact about tiered storage. Needs `millrace.records.version` 5.
+/// A fact about tiered storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TierRecord {
     /// The cluster keeps its objects in this folder of the store.
@@ -200,14 +198,13 @@ pub enum TierRecord {
         /// Their folder below the home.
         prefix: String,
     },
-    /// The cluster has a new claim to its store, or has ended an adoption. Needs level 8.
+    /// The cluster has a new claim to its store, or has ended an adoption.
     Owner(StoreOwner),
-    /// The cluster has no home, no claim and no removed tier any more. Needs level 8.
+    /// The cluster has no home, no claim and no removed tier any more.
     HomeForgotten,
 }
 
-/// A fact about the rights of clients. Not every release can read these records; see
-/// [`Image::has_security_records`](crate::Image::has_security_records).
+/// A fact about the rights of clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityRecord {
     /// An ACL exists.

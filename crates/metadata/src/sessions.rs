@@ -82,7 +82,7 @@ impl Sessions {
     /// This node has become the active controller: every unfenced broker gets a whole session from now.
     pub fn activate(&mut self, image: &Image, now: Duration) {
         self.majority.confirm(now);
-        self.has_heard_no_broker = image.verifies_replicas();
+        self.has_heard_no_broker = true;
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             self.of(broker.id, broker.epoch, now);
         }

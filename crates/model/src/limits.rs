@@ -100,12 +100,11 @@ pub const MAX_TIER_HOME_BYTES: usize = 255;
 /// So much of a topic's name is in the name of its tier's folder. A hyphen and an id of 22 bytes follow.
 pub const MAX_TIER_TOPIC_BYTES: usize = 232;
 
-/// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
+/// Partitions of a cluster. Every node holds all of them in memory,
 /// and a client may ask for all of them in one Metadata request.
 pub const MAX_CLUSTER_PARTITIONS: usize = 1_200_000;
 
 /// Replicas of one broker for which a record each fits one batch, so that the broker can be fenced.
-/// Below `millrace.records.version` 4 a broker gets no more.
 pub const MAX_SINGLY_CHANGED_REPLICAS: usize = 200_000;
 
 /// Distinct partition states of a broker with more than [`MAX_SINGLY_CHANGED_REPLICAS`], above which it

@@ -34,14 +34,12 @@ impl Clocks {
         Clocks { node, own, of_brokers: Mutex::default(), second: SecondClock::awaited() }
     }
 
-    /// Notes the clock of a heartbeat. A broker of release 0.4.0 sends 0.
+    /// Notes the clock of a heartbeat.
     pub(crate) fn note_heartbeat(&self, broker: BrokerId, wall_ms: i64) {
         let now = self.own.now();
         let mut readings = self.of_brokers.lock();
         readings.retain(|_, (_, at)| now.saturating_duration_since(*at) < READING_LIFETIME);
-        if wall_ms > 0 {
-            readings.insert(broker, (Timestamp(wall_ms), now));
-        }
+        readings.insert(broker, (Timestamp(wall_ms), now));
     }
 
     /// The active controller's answer to the node `asking`.

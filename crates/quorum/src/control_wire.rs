@@ -1,4 +1,4 @@
-//! Conversions between requests to the controller and the messages of `rpc/proto/control.proto`.
+//! Conversions between requests to the controller and the messages of `proto/control.proto`.
 
 use bytes::Bytes;
 use millrace_metadata::decide::{
@@ -84,7 +84,7 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         can_list_logs: registration.logs == LogList::OnRequest,
         logs: match &registration.logs {
             LogList::Listed(logs) => Some(encode_logs(logs)),
-            LogList::Unavailable | LogList::OnRequest => None,
+            LogList::OnRequest => None,
         },
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
@@ -129,8 +129,7 @@ pub(crate) fn decode_registration(
         is_sealed: registration.is_sealed,
         logs: match registration.logs {
             Some(listed) => LogList::Listed(decode_logs(listed)?),
-            None if registration.can_list_logs => LogList::OnRequest,
-            None => LogList::Unavailable,
+            None => LogList::OnRequest,
         },
     })
 }

@@ -35,11 +35,10 @@ pub(crate) struct Hello {
     pub(crate) leader: Option<(RaftId, NodeAddress)>,
     pub(crate) term: u64,
     pub(crate) can_become_voter: bool,
-    /// The node's address and the members in its log. Only [`announce`] gets them, and not from
-    /// older releases.
+    /// The node's address and the members in its log. Only [`announce`] gets them.
     pub(crate) place: Option<NodeAddress>,
     pub(crate) members: Vec<RaftId>,
-    /// Those of the members that vote; older releases name none.
+    /// Those of the members that vote.
     pub(crate) voters: Vec<(RaftId, NodeAddress)>,
     /// The node has lost metadata, and has not caught up yet.
     pub(crate) is_behind: bool,

@@ -361,7 +361,7 @@ mod tests {
         liveness.note_leader_gone();
         assert_eq!(left(), ms(0));
         liveness.note_lease_left(None);
-        assert_eq!(left(), ms(1000), "a voter of an older release");
+        assert_eq!(left(), ms(1000), "a voter that names no time");
     }
 
     #[tokio::test(start_paused = true)]

@@ -41,7 +41,6 @@ impl VoterCount {
         Some(raft::VoterCount { count: Some(count) })
     }
 
-    /// An older release sends none.
     pub(crate) fn decode(sent: Option<&raft::VoterCount>) -> VoterCount {
         match sent.and_then(|sent| sent.count.as_ref()) {
             None => VoterCount::Unknown,

@@ -336,25 +336,14 @@ async fn find_voters(member: &Member, known: &StoredMembership) -> (Vec<RaftId>,
         return (own, false);
     }
     let hellos = discovery::search(member).await;
-    let informed = hellos.iter().filter(|hello| !hello.members.is_empty() && !hello.is_behind);
+    let informed = hellos.iter().filter(|hello| !hello.voters.is_empty() && !hello.is_behind);
     let Some(newest) = informed.max_by_key(|hello| (hello.term, hello.leads_as(hello.id))) else {
         return (own, false);
     };
-    if newest.voters.is_empty() {
-        return (if own.is_empty() { guess_voters(member, newest) } else { own }, false);
-    }
     newest.voters.iter().for_each(|(id, place)| member.peers.learn_member(*id, place));
     let voters = Vec::from_iter(newest.voters.iter().map(|(id, _)| *id));
     let is_observer = newest.leads_as(newest.id) && !voters.contains(&member.peers.me);
     (voters, is_observer)
-}
-
-/// An older release names its members, and not which of them vote.
-fn guess_voters(member: &Member, hello: &Hello) -> Vec<RaftId> {
-    let configured = &member.options.voters;
-    let may_vote =
-        |id: &RaftId| configured.is_empty() || configured.iter().any(|voter| voter.id == id.node);
-    hello.members.iter().copied().filter(may_vote).collect()
 }
 
 /// Asks a voter for its runs. Returns whether it has told them.

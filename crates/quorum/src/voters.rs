@@ -126,7 +126,7 @@ async fn relocate(inner: &QuorumInner, id: RaftId, place: NodeAddress) -> Result
 async fn begin(inner: &QuorumInner) -> Result<MembershipChange, Refusal> {
     let change = MembershipChange::begin(inner).await.map_err(undecided)?;
     // Only the refusal counts here: `prepare` writes the records, after all other checks.
-    decide::begin_voter_change(&inner.member.images.borrow(), &[]).reply?;
+    decide::begin_voter_change(&inner.member.images.borrow()).reply?;
     Ok(change)
 }
 
@@ -169,7 +169,7 @@ async fn check_ready(
     };
     let hello = hello::ask_at(&member.peers, id, place).await.ok_or_else(|| silent(id, place))?;
     if !hello.can_become_voter {
-        let why = "lacks the controller role or runs an older release; check its process.roles";
+        let why = "lacks the controller role; check its process.roles";
         return Err(Refusal::new(ErrorCode::InvalidRequest, format!("Node {} {why}.", id.node)));
     }
     if matched.map(|last| last.index) < log_end {
@@ -181,16 +181,16 @@ async fn check_ready(
     }
 }
 
-/// Checks that a majority of the future `voters` answers, and shuts out releases that cannot follow
-/// the change. Returns the voters that answered.
+/// Checks that a majority of the future `voters` answers, and records that the voters change.
+/// Returns the voters that answered.
 async fn prepare(
     inner: &QuorumInner,
     voters: &BTreeSet<RaftId>,
     deadline: Instant,
 ) -> Result<BTreeSet<RaftId>, Refusal> {
     let peers = &inner.member.peers;
-    let nodes = Vec::from_iter(voters.iter().map(|id| id.node));
-    let others = Vec::from_iter(nodes.iter().copied().filter(|node| *node != peers.me.node));
+    let others =
+        Vec::from_iter(voters.iter().map(|id| id.node).filter(|node| *node != peers.me.node));
     let answers = hello::ask_all(peers, others.into_iter(), peers.times.slow_probe_timeout()).await;
     let live = voters & &answers.iter().map(|hello| hello.id).chain([peers.me]).collect();
     if 2 * live.len() <= voters.len() {
@@ -204,12 +204,7 @@ async fn prepare(
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, why));
     }
-    let mut images = inner.images();
-    let registered =
-        images.wait_for(|image| live.iter().all(|id| image.controller(id.node).is_some()));
-    // If a voter does not register in time, the decision names it.
-    drop(timeout_at(patience(&inner.member, deadline), registered).await);
-    let announce = move |image: &Image, _: &mut _, _| decide::begin_voter_change(image, &nodes);
+    let announce = |image: &Image, _: &mut _, _| decide::begin_voter_change(image);
     inner.decide(Priority::Ordinary, deadline, announce).await.map_err(undecided)?.0?;
     Ok(live)
 }

@@ -135,8 +135,6 @@ pub struct View {
     pub own_epoch: Option<BrokerEpoch>,
     /// All brokers of the image.
     pub brokers: BTreeMap<BrokerId, PeerView>,
-    /// Whether the controller grants claims (REPL-28).
-    pub verifies_replicas: bool,
 }
 
 impl View {

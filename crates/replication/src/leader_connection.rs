@@ -278,9 +278,6 @@ impl ConnectionTask {
         let (stream, mut first, further) = self.open_stream(need).await?;
         // No sender of this stream may take messages that are meant for the next one.
         let _ending = stream.ended.clone().drop_guard();
-        if first.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
-            stream.catch_up_needed.notify_one();
-        }
         self.close_lanes_from(1 + further.len());
         let id = StreamId(stream.hello.stream);
         self.connection.lanes.store(1 + further.len(), Ordering::Relaxed);
@@ -328,13 +325,13 @@ impl ConnectionTask {
     }
 
     /// Opens a stream with its first lane and its further ones. It has no further ones if the leader
-    /// knows no lanes, or does not take their connections.
+    /// does not take their connections.
     async fn open_stream(
         &self,
         need: Need,
     ) -> Result<(Arc<OpenStream>, OpenCall, Vec<OpenCall>), Status> {
         let (stream, first) = self.open_first_lane(need).await?;
-        let lanes = if first.inbound.revision() < wire::HAS_LANES { 1 } else { need.lanes };
+        let lanes = need.lanes;
         let further = (1..lanes).map(|lane| self.open(ChannelPurpose::Replication(lane), &stream));
         let opened = try_join_all(further).await;
         let status = match opened {

@@ -82,12 +82,10 @@ impl ReplicaSettings {
     }
 
     /// The least and the most bytes of a lane's window, for a follower with these
-    /// [`ReplicaSettings::unreported_bytes`]. A window within those could stay full for ever. A follower
-    /// that names none is of a release that keeps an eighth of the largest window unreported.
+    /// [`ReplicaSettings::unreported_bytes`]. A window within those could stay full for ever.
     pub(crate) fn live_window_sizes(&self, unreported_bytes: u64) -> RangeInclusive<u64> {
         let most = self.live_window_bytes;
-        let unreported = if unreported_bytes == 0 { most / 8 } else { unreported_bytes };
-        unreported.saturating_mul(2).min(most)..=most
+        unreported_bytes.saturating_mul(2).min(most)..=most
     }
 
     /// These settings for a broker that sends consumers to followers, if `reads_from_followers`.
@@ -247,8 +245,6 @@ mod tests {
     fn a_window_holds_more_than_its_follower_leaves_unreported() {
         let settings = ReplicaSettings::default();
         assert_eq!(settings.live_window_sizes(settings.unreported_bytes()), 1 << 20..=32 << 20);
-        // A follower of an earlier release reports after 4 MiB.
-        assert_eq!(settings.live_window_sizes(0), 8 << 20..=32 << 20);
         assert_eq!(settings.live_window_sizes(u64::MAX), 32 << 20..=32 << 20);
     }
 }

@@ -49,7 +49,8 @@ async fn in_time(
 impl StreamingService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
     const MAX_MESSAGE_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES;
-    const REVISION: u32 = wire::HAS_LANES;
+    /// Tells a follower of 0.5.0 that this leader takes `Lane` calls, and asks for the `CatchUp` call when it needs it.
+    const REVISION: u32 = 2;
 
     async fn answer(self, call: IncomingCall) -> Result<OutgoingMessages, Status> {
         match call.method.as_str() {

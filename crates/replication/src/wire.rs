@@ -1,4 +1,4 @@
-//! Conversions between the core's messages and those of `rpc/proto/replication.proto`.
+//! Conversions between the core's messages and those of `proto/replication.proto`.
 
 mod pieces;
 
@@ -13,12 +13,6 @@ use crate::core::Outgoing;
 use crate::core::message::{
     Ack, Join, LeaderLog, MessageHeader, Refusal, RefusalReason, StreamId, Truncate,
 };
-
-/// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
-pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
-
-/// From this revision of the service on, a leader takes `Lane` calls.
-pub(crate) const HAS_LANES: u32 = 2;
 
 fn topic(id: PartitionId) -> Bytes {
     Bytes::copy_from_slice(&id.topic.0.0)

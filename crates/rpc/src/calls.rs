@@ -36,17 +36,11 @@ pub struct IncomingMessages {
     body: Body,
     received: ReceiveBuffer,
     limit: usize,
-    revision: u32,
 }
 
 impl IncomingMessages {
     fn new(body: Body, limit: usize) -> IncomingMessages {
-        IncomingMessages { body, received: ReceiveBuffer::default(), limit, revision: 0 }
-    }
-
-    /// The [`StreamingService::REVISION`] of the service that sends these answers; 0 if it names none.
-    pub fn revision(&self) -> u32 {
-        self.revision
+        IncomingMessages { body, received: ReceiveBuffer::default(), limit }
     }
 
     /// The next message; `None` after the last.
@@ -166,12 +160,7 @@ impl PeerChannel {
                 response.status()
             )));
         }
-        let revision = response.headers().get(REVISION_HEADER);
-        let revision = revision.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
-        Ok(IncomingMessages {
-            revision,
-            ..IncomingMessages::new(Body::new(response.into_body()), limit)
-        })
+        Ok(IncomingMessages::new(Body::new(response.into_body()), limit))
     }
 }
 
@@ -191,7 +180,7 @@ pub trait StreamingService: Clone + Send + Sync + 'static {
     const SERVICE: &'static str;
     /// The longest message that is accepted, in bytes.
     const MAX_MESSAGE_BYTES: usize;
-    /// Rises with each change that a caller must know of before the first message.
+    /// Sent with each response unless it is 0. Callers of release 0.5.0 choose their behaviour by it.
     const REVISION: u32 = 0;
 
     /// Begins to answer a call.

@@ -31,8 +31,6 @@ pub struct Circumstances {
     pub max_bytes: usize,
     /// The last event in which the topic may have lost records.
     pub loss: Option<Loss>,
-    /// False while a broker of 0.4.0 may still become the leader, which must then give the same ids (SCHEMA-10).
-    pub is_finalized: bool,
     /// False while a broker of 0.5.0 may still become the leader, which cannot serve Protobuf editions (SCHEMA-11).
     pub has_editions: bool,
 }
@@ -53,7 +51,6 @@ struct Draft<'a> {
     body: &'a str,
     access: Access<'a>,
     max_bytes: usize,
-    is_finalized: bool,
     has_editions: bool,
     records: Vec<Record>,
     change: Option<String>,
@@ -81,7 +78,6 @@ fn decide_call(registry: &Registry, call: &Call, circumstances: Circumstances) -
         body: call.body.trim_start_matches('\u{feff}'),
         access: Access::new(call.rights.as_ref()),
         max_bytes: circumstances.max_bytes,
-        is_finalized: circumstances.is_finalized,
         has_editions: circumstances.has_editions,
         records: Vec::new(),
         change: None,

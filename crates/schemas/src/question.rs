@@ -45,7 +45,7 @@ pub struct Rights {
     pub is_complete: bool,
     /// Whether the caller may choose ids, and use all the room of the registry.
     pub may_import: bool,
-    /// The caller. An older broker does not name it.
+    /// The caller.
     pub principal: Option<String>,
 }
 

@@ -62,7 +62,7 @@ pub enum Origin {
     /// Another registry, from which the version was adopted or imported. A later version in a subject of 0.4.0
     /// counts as such too, since the subject's producers rely on their spelling being found.
     Adopted,
-    /// Millrace 0.4.0, or this release before the upgrade was finalized.
+    /// Millrace 0.4.0, or 0.5.0 before its upgrade was finalized.
     Legacy,
 }
 

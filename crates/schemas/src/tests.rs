@@ -65,7 +65,6 @@ impl Bench {
         let circumstances = Circumstances {
             max_bytes: self.max_bytes.unwrap_or(usize::MAX),
             loss: self.loss,
-            is_finalized: !self.is_upgrading,
             has_editions: !self.is_upgrading,
         };
         let Decision { reply, records } =

@@ -41,7 +41,6 @@ pub struct Draft {
     epoch: LeaderEpoch,
     manifest: Manifest,
     pointer: Tier,
-    hides_checksums: bool,
 }
 
 /// A change whose objects are all in the store.
@@ -98,13 +97,7 @@ impl Draft {
             epoch,
             manifest,
             pointer,
-            hides_checksums: false,
         })
-    }
-
-    /// Leaves the checksums of sealed objects out of the manifest. Releases up to 0.3.0 take such objects for damaged.
-    pub fn hide_checksums(&mut self) {
-        self.hides_checksums = true;
     }
 
     /// Drops the segments behind the end of the `earlier` pointer, since the leader's log has other records there.
@@ -134,9 +127,7 @@ impl Draft {
     pub async fn finish(mut self) -> Result<Prepared, TierError> {
         let name = self.next_name();
         self.manifest.id = name;
-        if self.hides_checksums {
-            self.manifest.hide_checksums();
-        }
+        self.manifest.hide_checksums();
         let (content, checksum) = self.manifest.encode(self.remote.0.host.keys.as_ref());
         self.put_description((name, ObjectKind::Spare), content.clone()).await?;
         self.put_description((name, ObjectKind::Manifest), content).await?;

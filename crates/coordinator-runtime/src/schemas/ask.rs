@@ -10,7 +10,7 @@ use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, Planted};
 use millrace_rpc::proto::schemas::SchemasMessage;
 use millrace_rpc::proto::schemas::schemas_server::SERVICE_NAME;
-use millrace_rpc::tonic::{self, Status};
+use millrace_rpc::tonic::Status;
 use millrace_rpc::{ChannelPurpose, Routes, UnaryService, unary_routes};
 use millrace_schemas::limits::{FIRST_PAUSE, LEADER_WAIT, LONGEST_PAUSE};
 use millrace_schemas::{Answer, Code, Question, Registry, Reply};
@@ -102,11 +102,7 @@ impl Schemas {
         let others = Vec::from_iter(others.map(|broker| broker.id));
         let replies =
             join_all(others.into_iter().map(|id| self.send(id, &Question::HasTopic))).await;
-        let all_agree = replies.iter().all(|reply| match reply {
-            Ok(reply) => matches!(reply, Reply::NoTopic),
-            // A cluster with an older broker has no registry.
-            Err(status) => status.code() == tonic::Code::Unimplemented,
-        });
+        let all_agree = replies.iter().all(|reply| matches!(reply, Ok(Reply::NoTopic)));
         if all_agree && self.quorum.has_controller() { decision.reply } else { lags() }
     }
 

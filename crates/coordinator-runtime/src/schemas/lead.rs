@@ -69,10 +69,8 @@ impl Schemas {
 
     pub(super) async fn decide(&self, registry: Registry, question: &Arc<Question>) -> Decision {
         let loss = *self.loss.lock();
-        let is_finalized = self.is_finalized.load(Ordering::Relaxed);
         let has_editions = self.has_editions.load(Ordering::Relaxed);
-        let circumstances =
-            Circumstances { max_bytes: self.max_bytes, loss, is_finalized, has_editions };
+        let circumstances = Circumstances { max_bytes: self.max_bytes, loss, has_editions };
         let question = question.clone();
         let kind = if question.may_parse() { Work::ParsingCall } else { Work::PlainCall };
         self.on_thread(kind, move || decide(&registry, &question, circumstances)).await

@@ -8,7 +8,7 @@ use millrace_model::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Timestam
 use millrace_storage::Joined;
 
 use super::wire::{self, ExchangeResponse, Join, Kind};
-use super::{Leadership, Transactions, check_brokers};
+use super::{Leadership, Transactions};
 use crate::append_errors::code_of_append;
 use crate::{Conditions, CoordinatorKind, TransactionalIds};
 
@@ -55,12 +55,10 @@ impl Transactions {
             return results;
         }
         let verifies = new_client || self.verifies_partitions.load(Ordering::Relaxed);
-        let answer = match check_brokers(&self.quorum.image()) {
-            Ok(()) if verifies => self.ask_coordinator(writer, &asked).await.unwrap_or_default(),
-            checked => {
-                let error = checked.err().map(|(error, _)| error);
-                wire::response(asked.iter().map(|_| error))
-            }
+        let answer = if verifies {
+            self.ask_coordinator(writer, &asked).await.unwrap_or_default()
+        } else {
+            wire::response(asked.iter().map(|_| None))
         };
         let started = verifies.then_some(Timestamp(answer.started_ms));
         let coordinator_epoch = answer.coordinator_epoch;

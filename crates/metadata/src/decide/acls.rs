@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_ACLS;
-use millrace_model::{BrokerId, CLUSTER_RESOURCE, ErrorCode, ResourceKind};
+use millrace_model::{CLUSTER_RESOURCE, ErrorCode, ResourceKind};
 
-use super::releases::if_all_can_read;
 use super::security_limits::{check_change_count, check_room, check_size};
 use super::{Decision, Draft, Outcomes, Refusal, all_or_nothing, refuse};
 use crate::acl::{Acl, AddressRange};
-use crate::feature::{KAFKA_4_4_RECORDS, LEVEL_WITH_ADDRESS_RANGES, names};
+use crate::feature::{InUse, LEVEL_WITH_ADDRESS_RANGES, names};
 use crate::image::Image;
 use crate::record::SecurityRecord;
 
@@ -17,9 +16,8 @@ use crate::record::SecurityRecord;
 ///
 /// A rule is refused with INVALID_REQUEST for its name, principal or host, with POLICY_VIOLATION at a
 /// limit, or with UNSUPPORTED_VERSION for an address range below `metadata.version` 4.4-IV1.
-/// All are refused with UNSUPPORTED_VERSION while a broker or voter cannot read one of them.
-pub fn create_acls(image: &Image, voters: &[BrokerId], acls: &[Acl]) -> Decision<Outcomes> {
-    if_all_can_read(image, voters, |draft| {
+pub fn create_acls(image: &Image, acls: &[Acl]) -> Decision<Outcomes> {
+    all_or_nothing(image, |draft| {
         check_change_count(acls.len())?;
         Ok(acls.iter().map(|acl| create(draft, acl)).collect())
     })
@@ -49,8 +47,7 @@ fn create(draft: &mut Draft, acl: &Acl) -> Result<(), Refusal> {
     if !draft.image.acls().contains(acl) {
         check_room("ACLs", draft.image.acls().len(), MAX_ACLS)?;
         if acl.has_address_range() {
-            // An older release reads the rule but never applies it, not even a rule that denies.
-            draft.announce_records(KAFKA_4_4_RECORDS);
+            draft.note_use(InUse::Kafka44);
         }
         draft.push_security(SecurityRecord::Acl(Arc::new(acl.clone())));
     }

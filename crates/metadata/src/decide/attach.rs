@@ -49,7 +49,7 @@ impl Draft {
             return Ok(());
         }
         self.change_owner(OwnerChange::ForgetHome)?;
-        check_home(&self.image, home)?;
+        check_home(home)?;
         self.push(Record::Tier(TierRecord::Home(home.to_owned())));
         let owner = StoreOwner { claim, renewal_ms: 0, is_adopting: false };
         self.push(Record::Tier(TierRecord::Owner(owner)));

@@ -13,10 +13,6 @@ use crate::partition::SharedState;
 use crate::record::Record;
 use crate::sessions::Sessions;
 
-/// How many leaders move in one decision, so that a rebalance does not disturb all clients at once
-/// (Kafka's `MAX_ELECTIONS_PER_IMBALANCE`). With records for lists, a whole list moves.
-const MAX_ELECTIONS_AT_ONCE: usize = 1000;
-
 /// Elects preferred leaders for brokers that miss more than `imbalance_percentage` percent of the
 /// leaderships that should be theirs. Replies whether there is more to do at once. If so, the caller
 /// should repeat with a percentage of 0, or the last leaders would never return.
@@ -56,9 +52,8 @@ fn preferred_elections(image: &Image, brokers: &[BrokerId]) -> Decision<bool> {
     let examples = image.examples_where(is_missed).into_iter().filter(|id| elect(*id).is_some());
     let movable: BTreeSet<&SharedState> =
         examples.filter_map(|id| Some(&**image.partition(id)?)).collect();
-    let limit = if image.shares_states() { MAX_LISTED_PARTITIONS } else { MAX_ELECTIONS_AT_ONCE };
     let missed = image.partitions_where(|count| movable.contains(count.state));
-    let elections = missed.filter_map(|(id, _)| elect(id)).take(limit);
+    let elections = missed.filter_map(|(id, _)| elect(id)).take(MAX_LISTED_PARTITIONS);
     let records = Vec::from_iter(elections.map(Record::PartitionChange));
-    Decision { reply: records.len() == limit, records: lists::merge(image, records) }
+    Decision { reply: records.len() == MAX_LISTED_PARTITIONS, records: lists::merge(records) }
 }

@@ -16,7 +16,7 @@ use crate::record::{Record, SecurityRecord};
 /// coming from files, so the brokers' files can replace them. `min.insync.replicas` is always
 /// recorded, as 1 by default. If the cluster is already formed, nothing changes.
 ///
-/// `users` are those of `format --add-scram`. With any, only nodes that can read them may join.
+/// `users` are those of `format --add-scram`.
 ///
 /// Refuses with INCONSISTENT_CLUSTER_ID when the image is another cluster's.
 pub fn bootstrap(
@@ -31,6 +31,7 @@ pub fn bootstrap(
             return check_cluster_id(image, cluster_id);
         }
         draft.push(Record::Cluster { id: cluster_id.to_owned() });
+        draft.raise_to_oldest_level();
         for (name, level) in features.iter().filter(|(_, level)| *level > 0) {
             draft.push(Record::FeatureLevel { name: name.clone(), level: *level });
         }

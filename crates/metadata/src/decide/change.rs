@@ -102,7 +102,7 @@ impl<'a> Change<'a> {
         if Planted::RestartTrusted.is_here() {
             return;
         }
-        if !is_proved && self.image.verifies_replicas() {
+        if !is_proved {
             self.next.doubts.unverified.push(broker);
         }
     }
@@ -158,11 +158,11 @@ impl<'a> Change<'a> {
     }
 
     /// REPL-14: an empty replica gets its new directory when the partition has a leader. Until then it counts as
-    /// damaged. A cluster that records no damage cannot remember that, so there a possible leader is enough.
+    /// damaged. The only replica of a partition does not wait.
     fn settle_lost_directories(&mut self) {
         let is_led = self.next.leader.is_some();
         if let Some((broker, directory)) = self.moved {
-            let can_wait = self.image.verifies_replicas() && self.next.replicas.len() > 1;
+            let can_wait = self.next.replicas.len() > 1;
             if can_wait && !is_led {
                 self.next.doubts.damaged.push(broker);
                 self.next.doubts.order_by(&self.next.replicas);

@@ -17,8 +17,7 @@ pub type Claim = (PartitionId, PartitionEpoch);
 /// - INVALID_UPDATE_VERSION: the partition has another epoch.
 /// - INELIGIBLE_REPLICA: the broker is not a follower in ISR or ELR that can lead.
 ///
-/// STALE_BROKER_EPOCH refuses the whole request, and so does UNSUPPORTED_VERSION in a cluster that does
-/// not verify replicas yet.
+/// STALE_BROKER_EPOCH refuses the whole request.
 pub fn claim_leaderships(
     image: &Image,
     id: BrokerId,
@@ -27,9 +26,6 @@ pub fn claim_leaderships(
 ) -> Decision<Result<Vec<ErrorCode>, Refusal>> {
     all_or_nothing(image, |draft| {
         check_broker_epoch(image, id, epoch)?;
-        if !image.verifies_replicas() {
-            return Err(ErrorCode::UnsupportedVersion.into());
-        }
         let results = claims.iter().map(|claim| draft.grant_claim(id, *claim));
         Ok(results.map(|result| result.err().unwrap_or(ErrorCode::None)).collect())
     })

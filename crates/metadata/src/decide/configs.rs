@@ -10,7 +10,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use super::internal_topics;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
-use crate::feature::{RECORDS_FEATURE, RELEASE_0_6};
+use crate::feature::{self, RELEASE_0_6};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -151,8 +151,7 @@ fn change_all<Asked>(
             .and_then(|values| draft.settings_changed(rules, resource, values))
             .and_then(|records| check_exists(image, resource).map(|()| records))
             .map(|records| draft.extend(records))
-            .map(|()| draft.follow_tier_settings(resource))
-            .map(|()| draft.follow_schema_settings(resource));
+            .map(|()| draft.follow_tier_settings(resource));
         results.push((resource.clone(), result));
     }
     if validate_only {
@@ -199,7 +198,6 @@ impl Draft {
         let mut records = Vec::new();
         for (name, value) in values {
             check_value(resource, &name, value.as_deref())?;
-            let value = value.filter(|value| !self.omits_schema_setting(resource, &name, value));
             match &value {
                 Some(value) => settings.insert(name.clone(), value.clone()),
                 None => settings.remove(&name),
@@ -225,8 +223,9 @@ impl Draft {
         }
         let why = format!(
             "The setting {} needs a finalized upgrade; run: millrace features upgrade --feature \
-             {RECORDS_FEATURE}={RELEASE_0_6}",
-            names::RESTORE_TIME
+             {}={RELEASE_0_6}",
+            names::RESTORE_TIME,
+            feature::names::RECORDS
         );
         refuse(ErrorCode::UnsupportedVersion, why)
     }

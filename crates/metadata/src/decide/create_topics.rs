@@ -127,7 +127,6 @@ impl Draft {
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         self.extend(settings);
         self.add_partitions_in(id, 0, &assignments, first_epoch);
-        self.follow_schema_settings(&Resource::topic(&name));
         let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })
@@ -252,8 +251,7 @@ impl Draft {
     pub(super) fn add_partitions(&mut self, topic: TopicId, first: i32, placed: &[Vec<BrokerId>]) {
         // Before an adoption, the store may have had these partitions. No name of an object may repeat (TIER-19).
         let sibling = self.image.partition(PartitionId { topic, index: 0 });
-        let sibling = sibling
-            .filter(|_| self.image.tier_id(topic).is_some() && self.image.has_store_owners());
+        let sibling = sibling.filter(|_| self.image.tier_id(topic).is_some());
         self.add_partitions_in(topic, first, placed, sibling.map(|sibling| sibling.leader_epoch));
     }
 

@@ -17,8 +17,8 @@ pub struct DamagedReplica {
 }
 
 /// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
-/// acknowledgements then no longer count, so they can fetch the log again. A cluster that verifies
-/// replicas also records the damage, whatever the code (REPL-30).
+/// acknowledgements then no longer count, so they can fetch the log again. The damage is
+/// recorded, whatever the code (REPL-30).
 ///
 /// Codes, one for each replica:
 /// - UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER: no such replica.
@@ -58,14 +58,12 @@ impl Draft {
         // ELR members count too: they hold all committed records.
         let stays =
             !partition.isr_and_elr().any(|member| member != broker && change.can_lead(member));
-        if self.image.verifies_replicas() {
-            let doubts = &mut change.next.doubts;
-            let is_unverified = stays && kind == DamageKind::Unproven;
-            let list = if is_unverified { &mut doubts.unverified } else { &mut doubts.damaged };
-            list.push(broker);
-        }
+        let doubts = &mut change.next.doubts;
+        let is_unverified = stays && kind == DamageKind::Unproven;
+        let list = if is_unverified { &mut doubts.unverified } else { &mut doubts.damaged };
+        list.push(broker);
         if stays {
-            if kind == DamageKind::Unusable && self.image.verifies_replicas() {
+            if kind == DamageKind::Unusable {
                 change.next.doubts.unusable.push(broker);
             }
             self.push_change(change.settle());

@@ -20,8 +20,7 @@ const PRODUCER_IDS: Range<u64> = 1_000_000_000..10_000_000_000_000;
 const HIGHEST_EPOCH: i32 = i32::MAX / 2;
 
 /// Raises all leader epochs and the next producer id away from what lost metadata can have held. `draw` picks
-/// a random number of a range. The reply says whether they rose; a cluster below level 7 of
-/// `millrace.records.version` has no record for it.
+/// a random number of a range. The reply says whether they rose.
 pub fn jump_epochs(image: &Image, draw: impl Fn(Range<u64>) -> u64) -> Decision<bool> {
     let mut draft = Draft::of(image);
     let has_jumped = draft.jump_epochs(0, draw);
@@ -33,7 +32,7 @@ impl Draft {
     pub(super) fn jump_epochs(&mut self, further: i32, draw: impl Fn(Range<u64>) -> u64) -> bool {
         let highest = HIGHEST_EPOCH.saturating_sub(further);
         let has_room = || self.image.partitions().all(|(_, row)| row.leader_epoch.get() <= highest);
-        if !self.image.has_epoch_jumps() || further < 0 || highest < 0 || !has_room() {
+        if further < 0 || highest < 0 || !has_room() {
             return false;
         }
         let drawn: i32 = draw(LEADER_EPOCHS).try_into().expect("the range fits");

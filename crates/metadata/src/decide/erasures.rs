@@ -36,7 +36,6 @@ pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Re
             );
             return refuse(ErrorCode::PolicyViolation, why);
         }
-        draft.require_tiers_and_erasure()?;
         for topic in order.topics.iter().filter(|topic| !image.was_erased(topic.id)) {
             draft.push(Record::Erasure(ErasureRecord::Topic(topic.id)));
         }
@@ -76,7 +75,7 @@ pub fn report_erasure(image: &Image, report: &ErasureReport, now: Timestamp) -> 
 
 /// Ends an open order without its missing reports. The reply is false if it was cancelled before.
 ///
-/// Codes: INVALID_REQUEST if the order is unknown or complete; UNSUPPORTED_VERSION below level 8.
+/// Codes: INVALID_REQUEST if the order is unknown or complete.
 pub fn cancel_erasure(image: &Image, id: Uuid, now: Timestamp) -> Decision<Result<bool, Refusal>> {
     all_or_nothing(image, |draft| match image.erasure(id) {
         None => refuse(ErrorCode::InvalidRequest, format!("The cluster knows no erasure {id}.")),
@@ -84,12 +83,6 @@ pub fn cancel_erasure(image: &Image, id: Uuid, now: Timestamp) -> Decision<Resul
         Some(order) if order.completed_at.is_some() => {
             refuse(ErrorCode::InvalidRequest, format!("Erasure {id} is complete already."))
         }
-        // An older release would report it as complete.
-        Some(_) if !image.has_store_owners() => refuse(
-            ErrorCode::UnsupportedVersion,
-            "This needs a finalized upgrade, after which you cannot downgrade to an older \
-             release; run: millrace features upgrade --feature millrace.records.version=8",
-        ),
         Some(order) => {
             draft.end_erasure(Erasure { is_cancelled: true, ..order.completed(now) });
             Ok(true)
@@ -108,14 +101,11 @@ impl Draft {
     }
 }
 
-/// The number of a new order; 0 below level 10.
+/// The number of a new order.
 fn next_number(image: &Image) -> Result<u32, Refusal> {
     // An order is forgotten only when many others have ended after it. Too few of those can be older, so the
     // cluster always remembers the order with the highest number.
     const { assert!(MAX_COMPLETE_ERASURES > MAX_OPEN_ERASURES) };
-    if !image.numbers_erasures() {
-        return Ok(0);
-    }
     let highest = image.erasures().map(|order| order.number).max().unwrap_or(0);
     match highest.checked_add(1) {
         Some(number) => Ok(number),

@@ -3,9 +3,7 @@
 use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Refusal, all_or_nothing, refuse};
-use crate::feature::{
-    FeatureRange, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VOTER_CHANGES, names,
-};
+use crate::feature::{FeatureRange, InUse, RECORDS_IN_USE, names};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -59,7 +57,7 @@ pub fn update_features(
             }
             match name.as_str() {
                 _ if image.feature(name) == *level => {}
-                RECORDS_FEATURE => draft.finalize_records(*level),
+                names::RECORDS => draft.raise_feature(name, *level),
                 _ => draft.push(Record::FeatureLevel { name: name.clone(), level: *level }),
             }
         }
@@ -76,10 +74,8 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     if update.name == RECORDS_IN_USE {
         return Err("Only the controller changes this feature.".to_owned());
     }
-    if update.name == RECORDS_FEATURE && update.level < SHARED_STATES {
-        return Err(format!(
-            "This feature can only be upgraded to {SHARED_STATES} or higher, and never downgraded."
-        ));
+    if update.name == names::RECORDS && update.kind != UpgradeKind::Upgrade {
+        return Err("This feature can never be downgraded.".to_owned());
     }
     check_node(format!("Local controller {local}"), &FeatureRange::supported(), update)?;
     for broker in image.brokers() {
@@ -90,7 +86,7 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     }
     let why = match update.kind {
         // Each level of this feature includes the lower ones, and a new cluster begins at the highest.
-        UpgradeKind::Upgrade if update.name == RECORDS_FEATURE => return Ok(()),
+        UpgradeKind::Upgrade if update.name == names::RECORDS => return Ok(()),
         UpgradeKind::Upgrade if update.level < present => {
             "Can't downgrade the version of this feature without setting the upgrade type to \
              either safe or unsafe downgrade."
@@ -115,10 +111,10 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
 /// Whether nothing in the log depends on the levels that a downgrade takes back.
 fn is_reversible(image: &Image, update: &FeatureUpdate) -> bool {
     match update.name.as_str() {
-        names::KRAFT => image.records_in_use() < VOTER_CHANGES,
+        names::KRAFT => !image.has_used(InUse::VoterChanges),
         names::METADATA_VERSION => {
             let taken_back = update.level + 1..=image.feature(&update.name);
-            !image.has_kafka_4_4_records()
+            !image.has_used(InUse::Kafka44)
                 && !IRREVERSIBLE_LEVELS.iter().any(|level| taken_back.contains(level))
         }
         _ => true,

@@ -6,37 +6,11 @@ use super::{Decision, Draft};
 use crate::image::Image;
 use crate::record::Record;
 
-/// A decision fences further brokers only while it changes at most this many partitions or states.
-/// One broker alone may fill a batch.
-const MAX_CHANGES_OF_SEVERAL: usize = 20_000;
-
-/// Fences those of `brokers` that are registered and not fenced, one after the other, each with the
-/// elections that it causes. The reply lists the brokers that were fenced. If they have many
-/// partitions, only the first are fenced, and the caller must ask again for the others.
-///
-/// A cluster that verifies replicas fences all of them in one step.
+/// Fences those of `brokers` that are registered and not fenced, all in one step, with the elections that this
+/// causes. The reply lists the brokers that were fenced.
 pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
     let mut draft = Draft::of(image);
-    if image.verifies_replicas() {
-        let fenced = draft.fence_together(brokers);
-        return draft.finish(fenced);
-    }
-    let mut fenced = Vec::new();
-    let mut changes = 0;
-    for id in brokers {
-        if draft.image.broker(*id).is_some_and(|b| !b.fenced) {
-            changes += if image.shares_states() {
-                draft.image.state_count_on(*id)
-            } else {
-                image.load(*id).replicas
-            };
-            if changes > MAX_CHANGES_OF_SEVERAL && !fenced.is_empty() {
-                break;
-            }
-            draft.fence(*id);
-            fenced.push(*id);
-        }
-    }
+    let fenced = draft.fence_together(brokers);
     draft.finish(fenced)
 }
 
@@ -45,9 +19,7 @@ pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
 pub fn doubt_all_replicas(image: &Image) -> Decision<()> {
     let mut draft = Draft::of(image);
     draft.fence_together(&Vec::from_iter(image.brokers().map(|broker| broker.id)));
-    if image.verifies_replicas() {
-        draft.change_states(|_, state| state.replicas.len() > 1, |change| change.doubt_all());
-    }
+    draft.change_states(|_, state| state.replicas.len() > 1, |change| change.doubt_all());
     draft.finish(())
 }
 

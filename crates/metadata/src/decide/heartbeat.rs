@@ -78,7 +78,7 @@ impl Draft {
         let broker = self.broker(id);
         if broker.fenced {
             let wants_to_serve = !beat.wants_shutdown && !beat.wants_fence;
-            if wants_to_serve && beat.image_version >= broker.registered_at {
+            if wants_to_serve && broker.can_be_unfenced_at(beat.image_version) {
                 self.unfence(id);
             }
             return beat.wants_shutdown;

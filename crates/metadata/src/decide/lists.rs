@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::limits::MAX_LISTED_PARTITIONS;
 use millrace_model::{LeaderEpoch, PartitionEpoch, PartitionId, TopicId, Uuid};
 
-use crate::image::Image;
 use crate::partition::PartitionChange;
 use crate::record::Record;
 
-/// Records with the effect of `records`, with lists if `image` allows them. Only consecutive changes
+/// Records with the effect of `records`, with lists where possible. Only consecutive changes
 /// of distinct partitions are merged, because their order does not matter.
-pub(super) fn merge(image: &Image, records: Vec<Record>) -> Vec<Record> {
-    if records.len() < 2 || !image.shares_states() {
+pub(super) fn merge(records: Vec<Record>) -> Vec<Record> {
+    if records.len() < 2 {
         return records;
     }
     let mut merged = Vec::new();

@@ -3,12 +3,11 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_model::ErrorCode;
 use millrace_model::limits::MAX_QUOTA_ENTITIES;
-use millrace_model::{BrokerId, ErrorCode};
 
-use super::releases::if_all_can_read;
 use super::security_limits::{check_change_count, check_room, check_size};
-use super::{Decision, Draft, Outcomes, Refusal, refuse};
+use super::{Decision, Draft, Outcomes, Refusal, all_or_nothing, refuse};
 use crate::image::Image;
 use crate::quota::{EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 use crate::record::SecurityRecord;
@@ -24,15 +23,13 @@ pub struct QuotaChange {
 
 /// Changes quotas. Each entity gets all of its changes or none.
 ///
-/// An entity is refused with INVALID_REQUEST, or with POLICY_VIOLATION at a limit. All are refused
-/// with UNSUPPORTED_VERSION while a broker or voter cannot read quotas.
+/// An entity is refused with INVALID_REQUEST, or with POLICY_VIOLATION at a limit.
 pub fn alter_quotas(
     image: &Image,
-    voters: &[BrokerId],
     changes: &[QuotaChange],
     validate_only: bool,
 ) -> Decision<Outcomes> {
-    let decision = if_all_can_read(image, voters, |draft| {
+    let decision = all_or_nothing(image, |draft| {
         check_change_count(changes.iter().map(|change| change.values.len().max(1)).sum())?;
         let mut seen = BTreeSet::new();
         let outcomes = changes.iter().map(|change| {

@@ -26,7 +26,7 @@ pub struct Registration {
     pub incarnation: Incarnation,
     /// Where the broker is reached.
     pub listeners: Vec<Listener>,
-    /// The name of the listener on which it serves other nodes; an older release sends none.
+    /// The name of the listener on which it serves other nodes.
     pub node_listener: Option<String>,
     /// See [`Broker::file_defaults`].
     pub file_defaults: BTreeMap<String, String>,
@@ -53,10 +53,8 @@ pub type LogsByDirectory = BTreeMap<DirectoryId, Vec<PartitionId>>;
 /// What a registration says of the broker's logs. The list can be long, so it is sent only on request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum LogList {
-    /// The broker runs an older release, which cannot list them.
-    #[default]
-    Unavailable,
     /// The broker registers again with the list if it is refused with LOG_DIR_NOT_FOUND.
+    #[default]
     OnRequest,
     /// The broker has these logs.
     Listed(LogsByDirectory),
@@ -91,12 +89,11 @@ pub fn register_broker(
             return refuse(ErrorCode::DuplicateBrokerRegistration, why);
         }
         check_directories(image, registration)?;
-        super::releases::check_transactions(&draft.image, &registration.features)?;
-        draft.admit_release(&registration.features)?;
-        check_features(&draft.image, registration)?;
+        super::releases::check_level(image, &registration.features)?;
+        check_features(image, registration)?;
         super::tiers::check_store(image, &registration.features)?;
         if registration.logs == LogList::OnRequest
-            && replaced.is_some_and(|old| may_have_moved_logs(image, old, registration))
+            && replaced.is_some_and(|old| may_have_moved_logs(old, registration))
         {
             return refuse(ErrorCode::LogDirNotFound, "A directory is gone; list the logs.");
         }
@@ -112,12 +109,10 @@ pub fn register_broker(
 }
 
 /// Whether a directory of the broker is gone for good, and logs from there would count if they were in another one.
-/// Such a log may be an old copy, so it counts only where replicas are compared (REPL-26).
-fn may_have_moved_logs(image: &Image, known: &Broker, registration: &Registration) -> bool {
+/// Such a log may be an old copy, so it is compared with another replica (REPL-26).
+fn may_have_moved_logs(known: &Broker, registration: &Registration) -> bool {
     let is_gone = |directory| !registration.directories.contains(directory);
-    image.verifies_replicas()
-        && !registration.has_offline_directories
-        && known.directories.iter().any(is_gone)
+    !registration.has_offline_directories && known.directories.iter().any(is_gone)
 }
 
 impl Draft {
@@ -155,7 +150,7 @@ impl Draft {
             None => false,
         };
         if let LogList::Listed(logs) = &registration.logs
-            && known.is_some_and(|known| may_have_moved_logs(&self.image, known, registration))
+            && known.is_some_and(|known| may_have_moved_logs(known, registration))
         {
             for (directory, listed) in logs.iter().filter(|(directory, _)| is_online(directory)) {
                 self.follow_moved_logs(id, *directory, listed, is_wiped);

@@ -13,7 +13,7 @@ pub fn register_controller(
     controller: &ControllerRegistration,
 ) -> Decision<Result<(), Refusal>> {
     all_or_nothing(image, |draft| {
-        draft.admit_release(&controller.features)?;
+        super::releases::check_level(image, &controller.features)?;
         if image.controller(controller.id).is_none_or(|known| **known != *controller) {
             draft.push(Record::RegisterController(controller.clone()));
         }

@@ -6,29 +6,12 @@ use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_model::{ErrorCode, PartitionId, Planted};
 
 use super::create_topics::NewTopic;
-use super::releases::check_readers;
 use super::tiers::is_true;
 use super::{Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
-use crate::feature::{RECORDS_FEATURE, SCHEMA_REGISTRY, STORE_OWNERS};
 use crate::image::Image;
 use crate::partition::Recovery;
 use crate::record::Record;
-
-/// The beginnings of the topic settings that need [`SCHEMA_REGISTRY`].
-const SCHEMA_SETTINGS: [&str; 3] = ["confluent.", "millrace.schema.", "millrace.registry"];
-
-/// The settings of validation, with the values that change nothing.
-const DEFAULTS: [(&str, &str); 5] = [
-    ("confluent.key.schema.validation", "false"),
-    ("confluent.key.subject.name.strategy", "TopicNameStrategy"),
-    ("confluent.value.schema.validation", "false"),
-    ("confluent.value.subject.name.strategy", "TopicNameStrategy"),
-    ("millrace.schema.content.validation", "false"),
-];
-
-/// What may stand before the name of a strategy.
-const STRATEGY_PACKAGE: &str = "io.confluent.kafka.serializers.subject.";
 
 /// The setting of a topic that a mirror still fills.
 const MIRROR_OF: &str = "millrace.mirror.of";
@@ -58,24 +41,7 @@ impl Image {
 }
 
 impl Draft {
-    /// Whether this is a default of validation that is not stored, because older nodes may read it. An older
-    /// controller would refuse each later change of the topic.
-    pub(super) fn omits_schema_setting(
-        &self,
-        resource: &Resource,
-        name: &str,
-        value: &str,
-    ) -> bool {
-        let value = value.trim();
-        let value = value.strip_prefix(STRATEGY_PACKAGE).unwrap_or(value);
-        resource.kind == ResourceKind::Topic
-            && self.image.feature(RECORDS_FEATURE) < SCHEMA_REGISTRY
-            && DEFAULTS
-                .iter()
-                .any(|(known, default)| *known == name && default.eq_ignore_ascii_case(value))
-    }
-
-    /// Refuses settings of the registry and of validation that the topic or the cluster cannot have.
+    /// Refuses settings of the registry that the topic cannot have.
     pub(super) fn check_schema_settings(
         &self,
         topic: &str,
@@ -108,29 +74,7 @@ impl Draft {
                 return refuse_mark("have one partition");
             }
         }
-        let level = self.image.feature(RECORDS_FEATURE);
-        if level >= SCHEMA_REGISTRY || !uses_schemas(settings) {
-            return Ok(());
-        }
-        let controllers = Vec::from_iter(self.image.controllers().map(|node| node.id));
-        check_readers(&self.image, &controllers, SCHEMA_REGISTRY)?;
-        if level == STORE_OWNERS {
-            return Ok(());
-        }
-        let why = format!(
-            "The schema registry needs a finalized upgrade, after which you cannot downgrade to \
-             an older release; run: millrace features upgrade --feature \
-             {RECORDS_FEATURE}={SCHEMA_REGISTRY}"
-        );
-        refuse(ErrorCode::UnsupportedVersion, why)
-    }
-
-    /// Keeps older nodes out once the checked settings of a topic need the registry.
-    pub(super) fn follow_schema_settings(&mut self, resource: &Resource) {
-        let settings = self.image.configs_of(resource);
-        if resource.kind == ResourceKind::Topic && settings.is_some_and(|own| uses_schemas(own)) {
-            self.finalize_records(SCHEMA_REGISTRY);
-        }
+        Ok(())
     }
 
     /// Records an unclean election in the registry's topic, in the batch of that election (SCHEMA-21).
@@ -174,10 +118,6 @@ pub(super) fn check_new_topic(topic: &NewTopic, partitions: usize) -> Result<(),
         return refuse_mark("have one partition");
     }
     Ok(())
-}
-
-fn uses_schemas(settings: &BTreeMap<String, String>) -> bool {
-    settings.keys().any(|name| SCHEMA_SETTINGS.iter().any(|start| name.starts_with(start)))
 }
 
 fn refuse_mark(need: &str) -> Result<(), Refusal> {

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_SCRAM_CREDENTIALS;
-use millrace_model::{BrokerId, ErrorCode, Uuid};
+use millrace_model::{ErrorCode, Uuid};
 
-use super::releases::if_all_can_read;
 use super::security_limits::{check_change_count, check_room, check_size};
-use super::{Decision, Draft, Outcomes, Refusal, refuse};
+use super::{Decision, Draft, Outcomes, Refusal, all_or_nothing, refuse};
 use crate::credential::{ScramMechanism, ScramUser};
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -24,14 +23,9 @@ pub enum ScramChange {
 /// Changes credentials. The caller derives the keys and checks their parameters.
 ///
 /// A change is refused with RESOURCE_NOT_FOUND if there is nothing to delete, or with
-/// POLICY_VIOLATION at a limit. All are refused with UNSUPPORTED_VERSION while a broker or voter
-/// cannot read credentials.
-pub fn alter_scram_users(
-    image: &Image,
-    voters: &[BrokerId],
-    changes: &[ScramChange],
-) -> Decision<Outcomes> {
-    if_all_can_read(image, voters, |draft| {
+/// POLICY_VIOLATION at a limit.
+pub fn alter_scram_users(image: &Image, changes: &[ScramChange]) -> Decision<Outcomes> {
+    all_or_nothing(image, |draft| {
         check_change_count(changes.len())?;
         let outcomes = changes.iter().map(|change| match change {
             ScramChange::Set(user) => set(draft, user),

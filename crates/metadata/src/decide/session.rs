@@ -24,7 +24,7 @@ pub fn note_heartbeat(
     session.note_slow(&beat.degraded.slow_sync, now);
     let wants_to_serve = !beat.wants_shutdown && !beat.wants_fence;
     let changes_state = if broker.fenced {
-        wants_to_serve && beat.image_version >= broker.registered_at
+        wants_to_serve && broker.can_be_unfenced_at(beat.image_version)
     } else {
         !wants_to_serve || broker.shutting_down
     };

@@ -34,15 +34,8 @@ pub enum OwnerChange {
 }
 
 impl Draft {
-    /// Codes: UNSUPPORTED_VERSION below level 8; INVALID_UPDATE_VERSION if another claim has come first;
-    /// INVALID_REQUEST.
+    /// Codes: INVALID_UPDATE_VERSION if another claim has come first; INVALID_REQUEST.
     pub(super) fn change_owner(&mut self, change: OwnerChange) -> Result<(), Refusal> {
-        if !self.image.has_store_owners() {
-            return refuse(
-                ErrorCode::UnsupportedVersion,
-                "The cluster does not own an object store yet.",
-            );
-        }
         let known = self.image.store_owner();
         let generation = known.map_or(0, |known| known.claim.generation);
         let is_adopting = known.is_some_and(|known| known.is_adopting);

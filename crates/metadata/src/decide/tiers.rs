@@ -105,7 +105,7 @@ pub fn change_tier(
             TierChange::Attach(ref stored) => return draft.attach(stored),
             TierChange::Home(_) if image.tier_home().is_some() => return Ok(()),
             TierChange::Home(ref home) => {
-                check_home(image, home)?;
+                check_home(home)?;
                 TierRecord::Home(home.clone())
             }
             TierChange::Forget(ref prefix) if !image.is_removed_tier(prefix) => return Ok(()),
@@ -182,10 +182,7 @@ fn moved(known: &Tier, to: Tier) -> Result<Tier, Refusal> {
     refuse(ErrorCode::InvalidRequest, "The end of a tier cannot go back, or lie before its start.")
 }
 
-pub(super) fn check_home(image: &Image, home: &str) -> Result<(), Refusal> {
-    if !image.has_tiers_and_erasure() {
-        return refuse(ErrorCode::UnsupportedVersion, "No topic has had a tier yet.");
-    }
+pub(super) fn check_home(home: &str) -> Result<(), Refusal> {
     if home.is_empty() || home.len() > MAX_TIER_HOME_BYTES || home.contains('/') {
         return refuse(
             ErrorCode::InvalidRequest,
@@ -247,7 +244,6 @@ impl Draft {
                        configured with remote log storage.";
             return refuse(ErrorCode::InvalidConfig, why);
         }
-        self.check_tiers_and_erasure()?;
         let lacking = self.image.brokers().find(|broker| !has_store(&broker.features));
         let Some(broker) = lacking else { return Ok(()) };
         let why = format!(
@@ -270,7 +266,6 @@ impl Draft {
         if self.image.tier_id(topic.id).is_some() {
             return;
         }
-        self.require_tiers_and_erasure().expect("the settings were checked");
         // The topic's id is random, and the image's version never returns. One batch may enable a
         // topic several times.
         let first =

@@ -6,9 +6,8 @@ use std::time::Duration;
 use millrace_model::limits::{
     MAX_DELEGATION_TOKENS, MAX_SECURITY_CHANGES, MAX_TOKENS_PER_REQUESTER,
 };
-use millrace_model::{BrokerId, ErrorCode, Principal, Timestamp};
+use millrace_model::{ErrorCode, Principal, Timestamp};
 
-use super::releases::if_all_can_read;
 use super::security_limits::{check_room, check_size};
 use super::{Decision, Draft, Refusal, all_or_nothing};
 use crate::credential::DelegationToken;
@@ -18,13 +17,9 @@ use crate::record::SecurityRecord;
 /// Stores a new token.
 ///
 /// Refusals: INVALID_PRINCIPAL_TYPE unless the owner and the renewers are users; POLICY_VIOLATION
-/// at a limit; UNSUPPORTED_VERSION while a broker or voter cannot read tokens.
-pub fn create_token(
-    image: &Image,
-    voters: &[BrokerId],
-    token: &DelegationToken,
-) -> Decision<Result<(), Refusal>> {
-    if_all_can_read(image, voters, |draft| {
+/// at a limit.
+pub fn create_token(image: &Image, token: &DelegationToken) -> Decision<Result<(), Refusal>> {
+    all_or_nothing(image, |draft| {
         if !token.owner.is_user() || !token.renewers.iter().all(Principal::is_user) {
             return Err(ErrorCode::InvalidPrincipalType.into());
         }

@@ -2,24 +2,22 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::releases::if_all_can_read;
-use super::{Decision, Refusal, refuse};
-use crate::feature::{KAFKA_4_4_RECORDS, LEVEL_WITH_CONTROLLER_REMOVAL, names};
+use super::{Decision, Refusal, all_or_nothing, refuse};
+use crate::feature::{InUse, LEVEL_WITH_CONTROLLER_REMOVAL, names};
 use crate::image::Image;
 use crate::record::Record;
 
 /// Removes the registration of controller `id`, so that it no longer holds back features. The
 /// voters stay as they are. `local` is the controller that decides.
 ///
-/// Refusals: INVALID_REQUEST for `local`; UNSUPPORTED_VERSION below `metadata.version` 4.4-IV2, or
-/// while a node cannot read the record; CONTROLLER_ID_NOT_REGISTERED.
+/// Refusals: INVALID_REQUEST for `local`; UNSUPPORTED_VERSION below `metadata.version` 4.4-IV2;
+/// CONTROLLER_ID_NOT_REGISTERED.
 pub fn unregister_controller(
     image: &Image,
-    voters: &[BrokerId],
     local: BrokerId,
     id: BrokerId,
 ) -> Decision<Result<(), Refusal>> {
-    if_all_can_read(image, voters, |draft| {
+    all_or_nothing(image, |draft| {
         if id == local {
             let why = "Controller cannot unregister itself while it is active.";
             return refuse(ErrorCode::InvalidRequest, why);
@@ -33,7 +31,7 @@ pub fn unregister_controller(
             let why = format!("Controller ID {id} is not currently registered.");
             return refuse(ErrorCode::ControllerIdNotRegistered, why);
         }
-        draft.announce_records(KAFKA_4_4_RECORDS);
+        draft.note_use(InUse::Kafka44);
         draft.push(Record::UnregisterController { id });
         Ok(())
     })

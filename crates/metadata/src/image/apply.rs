@@ -12,15 +12,12 @@ use millrace_model::{
 use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::{Resource, ResourceKind};
-use crate::erasure::ErasureRecord;
-use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
-use crate::record::{Batch, PartitionChange, Record, TierRecord};
+use crate::feature::{FeatureRange, RELEASE_0_6, names, supports};
+use crate::record::{Batch, PartitionChange, Record};
 
 /// Development builds check a whole image after each batch only up to this size, since that reads all rows
 /// with code that is not optimized.
 const MAX_VALIDATED_PARTITIONS: usize = 500;
-
-const NOT_ANNOUNCED: &str = "no feature level announces this type of record";
 
 /// Why a batch was not applied. The image is as it was before.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -144,9 +141,6 @@ impl Image {
             Record::RemoveTopic { id } => self.remove_topic(*id)?,
             Record::Partition { id, partition } => self.add_partition(*id, partition)?,
             Record::PartitionChange(change) => self.change_listed(change, &[])?,
-            Record::StateChanges(_) | Record::ListChange { .. } if !self.shares_states() => {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
             Record::StateChanges(changes) => self.change_states(changes)?,
             Record::ListChange { change, others } => self.change_listed(change, others)?,
             Record::Config { resource, name, value } => self.configure(resource, name, value),
@@ -155,27 +149,10 @@ impl Image {
                 return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
             Record::ProducerIds { next, .. } => self.next_producer_id = *next,
-            Record::EpochJump { .. } if !self.has_epoch_jumps() => {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
             &Record::EpochJump { leader_epochs, producer_ids } => {
                 self.raise_counters(leader_epochs, 1, producer_ids);
             }
-            Record::Security(_) if !self.has_security_records() => {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
             Record::Security(record) => self.security.write(record)?,
-            Record::Tier(_) | Record::Erasure(_) if !self.has_tiers_and_erasure() => {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
-            Record::Tier(TierRecord::Owner(_) | TierRecord::HomeForgotten)
-                if !self.has_store_owners() =>
-            {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
-            Record::Erasure(ErasureRecord::Fulfilled(..)) if !self.numbers_erasures() => {
-                return Err(NOT_ANNOUNCED.to_owned());
-            }
             Record::Tier(record) => self.tiers.write(record)?,
             Record::Erasure(record) => self.erasures.write(record)?,
         }
@@ -228,7 +205,7 @@ impl Image {
             0 => self.features.remove(name),
             1.. => self.features.insert(name.to_owned(), level),
         };
-        if self.shares_states() {
+        if self.is_release_0_6_finalized() {
             self.first_voters = None;
         }
         Ok(())
@@ -236,7 +213,7 @@ impl Image {
 
     /// A cluster that has had an older node is not new, so its operator may want a way back.
     fn note_release(&mut self, features: &[FeatureRange]) {
-        if !supports(features, RECORDS_FEATURE, SHARED_STATES) {
+        if !supports(features, names::RECORDS, RELEASE_0_6) {
             self.first_voters = None;
         }
     }

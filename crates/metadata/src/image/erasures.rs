@@ -8,7 +8,6 @@ use millrace_model::{BrokerId, PartitionId, Planted, TopicId, TopicName, Uuid};
 
 use super::Image;
 use crate::erasure::{Awaited, ErasedUpTo, Erasure, ErasureProgress, ErasureRecord, WaitReason};
-use crate::feature::{NUMBERED_ERASURES, RECORDS_FEATURE};
 use crate::partition::Partition;
 
 /// All that an image knows of erasures. A clone is cheap.
@@ -74,11 +73,6 @@ impl ErasureState {
 }
 
 impl Image {
-    /// Whether new erasures get numbers. Once true, it stays true.
-    pub fn numbers_erasures(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= NUMBERED_ERASURES
-    }
-
     /// The erasures, for a caller that wants to notice a change.
     pub fn erasure_state(&self) -> &ErasureState {
         &self.erasures

@@ -8,7 +8,6 @@ use millrace_model::Secret;
 use super::Image;
 use crate::acl::Acls;
 use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
-use crate::feature::{KAFKA_4_4_RECORDS, SECURITY_RECORDS};
 use crate::quota::ClientQuotas;
 use crate::record::SecurityRecord;
 
@@ -61,16 +60,6 @@ impl Image {
     /// All delegation tokens, by id.
     pub fn delegation_tokens(&self) -> impl ExactSizeIterator<Item = &DelegationToken> {
         self.security.tokens.values().map(Arc::as_ref)
-    }
-
-    /// Whether the log may hold a [`SecurityRecord`], so that every node must be able to read one.
-    pub fn has_security_records(&self) -> bool {
-        self.records_in_use() >= SECURITY_RECORDS
-    }
-
-    /// Whether the log may hold an ACL with an address range, or the removal of a controller.
-    pub fn has_kafka_4_4_records(&self) -> bool {
-        self.records_in_use() >= KAFKA_4_4_RECORDS
     }
 }
 

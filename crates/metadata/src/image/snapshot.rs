@@ -3,7 +3,7 @@
 //! A snapshot is a header, the records, and a footer that counts them. Each of these items follows
 //! its length (`u32`, big-endian). The caller that stores or sends a snapshot adds checksums.
 //!
-//! From `millrace.records.version` 4 on, topics and partitions are not records but `table` items.
+//! Topics and partitions are `table` items. In format 1, which is only read, they are records too.
 
 mod table;
 
@@ -14,7 +14,7 @@ use prost::Message;
 use super::{Image, Topic};
 use crate::record::{DecodeError, Record, RecordFrame};
 
-/// The format with records only, which every release reads.
+/// The format with records only. Stored snapshots of older releases have it.
 const RECORDS_FORMAT: u32 = 1;
 
 /// The newest format, with a table of topics.
@@ -112,8 +112,7 @@ impl Image {
             item.encode(&mut snapshot).expect("the buffer grows as needed");
         };
         let last_broker_epoch = self.last_broker_epoch.get();
-        let format = if self.shares_states() { FORMAT } else { RECORDS_FORMAT };
-        let header = Header { format, version: self.version.get(), last_broker_epoch };
+        let header = Header { format: FORMAT, version: self.version.get(), last_broker_epoch };
         put(Item { header: Some(header), ..Item::default() });
         let mut count = 0;
         let mut put_counted = |item| {
@@ -121,14 +120,28 @@ impl Image {
             count += 1;
         };
         let item = |record| Item { record: Some(RecordFrame::of(&record)), ..Item::default() };
-        if format == RECORDS_FORMAT {
-            self.records().map(item).for_each(put_counted);
-        } else {
-            self.records_without_topics().map(item).for_each(&mut put_counted);
-            table::write(self, &mut put_counted);
-        }
+        self.records_without_topics().map(item).for_each(&mut put_counted);
+        table::write(self, &mut put_counted);
         put(Item { records: Some(count), ..Item::default() });
         snapshot.freeze()
+    }
+
+    /// The first records of a snapshot, which name the cluster and its feature levels. The rest is not decoded.
+    ///
+    /// # Errors
+    /// When the beginning of the snapshot is damaged or was written by a newer release.
+    pub fn features_of_snapshot(mut snapshot: Bytes) -> Result<Vec<Record>, SnapshotError> {
+        let _header = next_item(&mut snapshot)?;
+        let mut records = Vec::new();
+        while let Some(frame) = next_item(&mut snapshot)?.record {
+            match frame.open()? {
+                record @ (Record::Cluster { .. }
+                | Record::NewCluster { .. }
+                | Record::FeatureLevel { .. }) => records.push(record),
+                _ => break,
+            }
+        }
+        Ok(records)
     }
 
     /// The image that a snapshot holds.
@@ -182,4 +195,44 @@ fn next_item(snapshot: &mut Bytes) -> Result<Item, SnapshotError> {
 
 fn damaged(why: impl ToString) -> SnapshotError {
     SnapshotError::Damaged(why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
+
+    use super::*;
+    use crate::partition::SharedState;
+    use crate::record::{Batch, UnknownFields};
+
+    #[test]
+    fn a_snapshot_of_format_1_is_read() {
+        let topic = TopicId(Uuid([1; 16]));
+        let name = TopicName::new("t").unwrap();
+        let state = SharedState {
+            replicas: vec![BrokerId(1)],
+            directories: vec![DirectoryId(Uuid([2; 16]))],
+            ..SharedState::default()
+        };
+        let records = vec![
+            Record::Cluster { id: "test".into() },
+            Record::Topic { id: topic, name, unknown: UnknownFields::default() },
+            Record::Partition { id: PartitionId { topic, index: 0 }, partition: state.into() },
+        ];
+        let batch = Batch { based_on: ImageVersion::default(), records };
+        let image = Image::default().apply(&batch, ImageVersion(7)).unwrap();
+
+        let last_broker_epoch = image.last_broker_epoch.get();
+        let header = Header { format: RECORDS_FORMAT, version: 7, last_broker_epoch };
+        let mut items = vec![Item { header: Some(header), ..Item::default() }];
+        let frames = batch.records.iter().map(RecordFrame::of);
+        items.extend(frames.map(|frame| Item { record: Some(frame), ..Item::default() }));
+        items.push(Item { records: Some(3), ..Item::default() });
+        let mut snapshot = BytesMut::new();
+        for item in items {
+            snapshot.put_u32(item.encoded_len() as u32);
+            item.encode(&mut snapshot).unwrap();
+        }
+        assert_eq!(Image::decode_snapshot(snapshot.freeze()), Ok(image));
+    }
 }

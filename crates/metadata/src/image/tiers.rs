@@ -7,7 +7,6 @@ use millrace_model::limits::MAX_TIER_TOPIC_BYTES;
 use millrace_model::{PartitionId, StoreOwner, Tier, TierId, TopicId, TopicName};
 
 use super::Image;
-use crate::feature::{RECORDS_FEATURE, STORE_OWNERS, TIERS_AND_ERASURE};
 use crate::record::TierRecord;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -27,19 +26,9 @@ pub fn tier_prefix(name: &TopicName, id: TierId) -> String {
 }
 
 impl Image {
-    /// Whether the log may hold the records of tiers and of erasure.
-    pub fn has_tiers_and_erasure(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= TIERS_AND_ERASURE
-    }
-
     /// The folder of this cluster in the store, once a broker has written its identity there.
     pub fn tier_home(&self) -> Option<&str> {
         self.tiers.home.as_deref()
-    }
-
-    /// Whether the cluster claims its store. Once true, it stays true.
-    pub fn has_store_owners(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= STORE_OWNERS
     }
 
     /// The cluster's newest claim to its home in the store.

@@ -386,7 +386,7 @@ impl BatchWriter {
             let length = frame.encoded_len();
             bytes += 1 + length_delimiter_len(length) + length;
             check("the batch", bytes, MAX_METADATA_BATCH_BYTES)?;
-            // The changes of states cannot be split, and no snapshot or older release gets them.
+            // The changes of states cannot be split, and no snapshot has them.
             if !matches!(record, Record::StateChanges(_)) {
                 check(record.name(), length, MAX_METADATA_RECORD_BYTES)?;
             }

@@ -79,7 +79,7 @@ fn check_history(target: usize, steps: &[(usize, bool)]) {
             delete_acls(&image, &[acl.into()]).records
         } else {
             plain.insert(acl.clone());
-            create_acls(&image, &[], &[acl]).records
+            create_acls(&image, &[acl]).records
         };
         image = after(&image, records);
         if *snapshot {
@@ -89,7 +89,7 @@ fn check_history(target: usize, steps: &[(usize, bool)]) {
     }
     let others: Vec<_> =
         plain.into_iter().filter(|acl| !rules.contains(acl)).map(Arc::new).collect();
-    commit(&mut image, |image| create_acls(image, &[], &rules)).unwrap();
+    commit(&mut image, |image| create_acls(image, &rules)).unwrap();
     commit(&mut image, |image| delete_acls(image, &others)).unwrap();
     check_answers(image.acls(), answers);
 }
@@ -141,7 +141,7 @@ fn rights_are_current_until_a_rule_changes() {
     image = with_topic(&image, 1, "t", vec![partition(&[1], &[1])]);
     assert!(rights.is_current(image.acls()));
     let rule = acl("Deny Literal Topic t User:* * All");
-    commit(&mut image, |image| create_acls(image, &[], &[rule])).unwrap();
+    commit(&mut image, |image| create_acls(image, &[rule])).unwrap();
     assert!(!rights.is_current(image.acls()));
 }
 
@@ -187,11 +187,11 @@ fn a_bad_rule_is_refused_alone() {
     ] {
         let mut image = cluster(&[1]);
         let rules = [bad, good.clone(), good.clone()];
-        let outcomes = commit(&mut image, |image| create_acls(image, &[], &rules)).unwrap();
+        let outcomes = commit(&mut image, |image| create_acls(image, &rules)).unwrap();
         assert!(outcomes[0].as_ref().unwrap_err().to_string().contains(why), "{outcomes:?}");
         assert_eq!((&outcomes[1..], image.acls().len()), (&[Ok(()), Ok(())][..], 1));
     }
-    let many = create_acls(&cluster(&[1]), &[], &vec![good; limits::MAX_SECURITY_CHANGES + 1]);
+    let many = create_acls(&cluster(&[1]), &vec![good; limits::MAX_SECURITY_CHANGES + 1]);
     assert_eq!(many.reply.unwrap_err().code, ErrorCode::PolicyViolation);
 }
 

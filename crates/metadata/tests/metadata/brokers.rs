@@ -26,7 +26,7 @@ pub fn registration(id: i32, incarnation: u128) -> Registration {
         features: node.features,
         directories: node.directories,
         has_offline_directories: false,
-        logs: LogList::Unavailable,
+        logs: LogList::Listed(LogsByDirectory::new()),
         clean_shutdown_epoch: None,
         is_sealed: false,
     }

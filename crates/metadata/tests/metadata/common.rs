@@ -96,6 +96,14 @@ pub fn newest_level() -> i16 {
     supported.find(|range| range.name == feature_names::RECORDS).unwrap().max
 }
 
+/// The features of a node whose release has no level of `millrace.records.version` above `max`.
+pub fn features_up_to(max: i16) -> Vec<FeatureRange> {
+    let mut features = FeatureRange::supported();
+    let records = features.iter_mut().find(|range| range.name == feature_names::RECORDS).unwrap();
+    (records.min, records.max) = (0, max);
+    features
+}
+
 /// The record that finalizes this level of `millrace.records.version`.
 pub fn level_record(level: i16) -> Record {
     Record::FeatureLevel { name: feature_names::RECORDS.into(), level }
@@ -109,16 +117,9 @@ pub fn cluster(brokers: &[i32]) -> Image {
 /// A cluster of `brokers` that serve, at this level of `millrace.records.version`.
 pub fn cluster_at(level: i16, brokers: &[i32]) -> Image {
     let register = |id: &i32| Record::RegisterBroker(broker(*id, i64::from(*id)));
-    let mut records = vec![Record::Cluster { id: "test".into() }];
-    records.extend((level > 0).then(|| level_record(level)));
+    let mut records = vec![Record::Cluster { id: "test".into() }, level_record(level)];
     records.extend(brokers.iter().map(register));
     after(&Image::default(), records)
-}
-
-/// `image` after the operator has finalized a higher level.
-pub fn raised_to(level: i16, image: &Image) -> Image {
-    assert!(level > image.feature(feature_names::RECORDS));
-    after(image, vec![level_record(level)])
 }
 
 /// `image` with a topic of these partitions.

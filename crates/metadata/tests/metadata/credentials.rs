@@ -17,11 +17,11 @@ fn a_formatted_user_is_replaced_and_deleted_for_good() {
     let stronger = ScramUser { iterations: 8192, ..scram_user("admin") };
     let delete = |mechanism| ScramChange::Delete("admin".into(), mechanism);
     let changes = [ScramChange::Set(stronger.clone()), delete(ScramMechanism::Sha256)];
-    let outcomes = commit(&mut image, |image| alter_scram_users(image, &[], &changes)).unwrap();
+    let outcomes = commit(&mut image, |image| alter_scram_users(image, &changes)).unwrap();
     assert_eq!(outcomes[1].as_ref().unwrap_err().code, ErrorCode::ResourceNotFound);
     assert_eq!(Vec::from_iter(image.scram_users()), [&stronger]);
     let changes = [delete(ScramMechanism::Sha512)];
-    commit(&mut image, |image| alter_scram_users(image, &[], &changes)).unwrap();
+    commit(&mut image, |image| alter_scram_users(image, &changes)).unwrap();
     commit(&mut image, form).unwrap();
     assert!(!image.has_scram_users());
 }
@@ -29,7 +29,7 @@ fn a_formatted_user_is_replaced_and_deleted_for_good() {
 #[test]
 fn a_token_is_renewed_within_its_lifetime() {
     let mut image = cluster(&[1]);
-    commit(&mut image, |image| create_token(image, &[], &token("t"))).unwrap();
+    commit(&mut image, |image| create_token(image, &token("t"))).unwrap();
     for (now, caller, period_ms, expected) in [
         (15, "stranger", None, Err(ErrorCode::DelegationTokenOwnerMismatch)),
         (15, "requester", Some(30), Err(ErrorCode::DelegationTokenOwnerMismatch)),
@@ -52,16 +52,16 @@ fn a_token_is_renewed_within_its_lifetime() {
 fn a_requester_at_its_limit_gets_room_when_its_tokens_expire() {
     let mut image = cluster(&[1]);
     let lasting = DelegationToken { expires_at: Timestamp(21), ..token("lasting") };
-    commit(&mut image, |image| create_token(image, &[], &lasting)).unwrap();
+    commit(&mut image, |image| create_token(image, &lasting)).unwrap();
     let record = |id: usize| {
         Record::Security(SecurityRecord::DelegationToken(token(&id.to_string()).into()))
     };
     image = after(&image, (1..limits::MAX_TOKENS_PER_REQUESTER).map(record).collect());
-    let refusal = create_token(&image, &[], &token("new")).reply.unwrap_err();
+    let refusal = create_token(&image, &token("new")).reply.unwrap_err();
     assert_eq!(refusal.code, ErrorCode::PolicyViolation);
     let other = DelegationToken { requester: Principal::user("other"), ..token("new") };
-    assert_eq!(create_token(&image, &[], &other).reply, Ok(()));
+    assert_eq!(create_token(&image, &other).reply, Ok(()));
     commit(&mut image, |image| remove_expired_tokens(image, Timestamp(21)));
     assert_eq!(Vec::from_iter(image.delegation_tokens()), [&lasting]);
-    assert_eq!(create_token(&image, &[], &token("new")).reply, Ok(()));
+    assert_eq!(create_token(&image, &token("new")).reply, Ok(()));
 }

@@ -5,7 +5,8 @@ use millrace_metadata::decide::{
     unregister_broker,
 };
 use millrace_metadata::{
-    ErasedTopic, ErasedUpTo, Erasure, ErasureReport, Image, Record, TierRecord, WaitReason,
+    ErasedTopic, ErasedUpTo, Erasure, ErasureRecord, ErasureReport, Image, Record, TierRecord,
+    WaitReason,
 };
 use millrace_model::limits::{
     MAX_COMPLETE_ERASURES, MAX_ERASURE_KEYS, MAX_ERASURE_PARTITIONS, MAX_OPEN_ERASURES,
@@ -16,11 +17,7 @@ use crate::common::*;
 
 /// Brokers 1 to 3, and the topic `t` on the first two.
 fn image() -> Image {
-    image_at(newest_level())
-}
-
-fn image_at(level: i16) -> Image {
-    with_topic(&cluster_at(level, &[1, 2, 3]), 7, "t", vec![partition(&[1, 2], &[1, 2])])
+    with_topic(&cluster(&[1, 2, 3]), 7, "t", vec![partition(&[1, 2], &[1, 2])])
 }
 
 fn erased_topic() -> ErasedTopic {
@@ -74,7 +71,7 @@ fn is_complete(image: &Image) -> bool {
 #[test]
 fn an_order_shrinks_when_all_running_brokers_have_reported() {
     let mut image = ordered(image());
-    assert!(image.has_tiers_and_erasure() && image.was_erased(topic_id(7)));
+    assert!(image.was_erased(topic_id(7)));
     assert_eq!(commit(&mut image, |image| order_erasure(image, &order(1))), Ok(false));
     [1, 1, 2].into_iter().for_each(|broker| report(&mut image, broker));
     assert_eq!(waits(&image), [(3, WaitReason::Erasing, false)]);
@@ -163,8 +160,6 @@ fn a_bad_order_changes_nothing() {
     let many = Erasure { keys: count as u32, ..with(ErasedTopic { keys, ..erased_topic() }) };
     check(&image, many, ErrorCode::PolicyViolation);
     check(&ordered(image), ending(0, 1), ErrorCode::InvalidRequest);
-    let older = with_topic(&cluster_at(0, &[1, 2]), 7, "t", vec![partition(&[1, 2], &[1, 2])]);
-    check(&older, order(1), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
@@ -190,15 +185,12 @@ fn only_an_open_order_is_cancelled_and_no_report_completes_it_then() {
         let decided = commit(image, |image| cancel_erasure(image, uuid(1), Timestamp(5)));
         decided.map_err(|why| why.code)
     };
-    assert_eq!(cancel(&mut ordered(image_at(7))), Err(ErrorCode::UnsupportedVersion));
-    assert_eq!(cancel(&mut ordered(image_at(8))), Ok(true));
-    let finalized = image();
-    assert_eq!(cancel(&mut finalized.clone()), Err(ErrorCode::InvalidRequest));
-    let mut complete = ordered(finalized.clone());
+    assert_eq!(cancel(&mut image()), Err(ErrorCode::InvalidRequest));
+    let mut complete = ordered(image());
     (1..=3).for_each(|broker| report(&mut complete, broker));
     assert_eq!(cancel(&mut complete), Err(ErrorCode::InvalidRequest));
 
-    let mut image = ordered(finalized);
+    let mut image = ordered(image());
     assert_eq!([cancel(&mut image), cancel(&mut image)], [Ok(true), Ok(false)]);
     (1..=3).for_each(|broker| report(&mut image, broker));
     assert!(image.open_erasures().is_empty() && image.erasure(uuid(1)).unwrap().is_cancelled);
@@ -223,11 +215,11 @@ fn numbers(image: &Image, broker: i32) -> Option<(u32, u32)> {
 }
 
 #[test]
-fn orders_have_numbers_from_level_10_on() {
-    let mut image = image_at(9);
-    assert_eq!(give(&mut image, 1), 0);
-    let mut image = raised_to(10, &image);
+fn a_stored_order_without_a_number_completes_and_new_orders_begin_at_1() {
+    let stored = [ErasureRecord::Topic(topic_id(7)), ErasureRecord::Order(order(1).into())];
+    let mut image = after(&image(), stored.map(Record::Erasure).into());
     report_by(&mut image, 1, &[1, 2, 3]);
+    assert!(is_complete(&image));
     assert_eq!(numbers(&image, 1), None);
     assert_eq!([2, 3, 2].map(|id| give(&mut image, id)), [1, 2, 1]);
 }

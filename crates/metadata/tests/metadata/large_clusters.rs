@@ -132,31 +132,15 @@ fn check_refused<T: std::fmt::Debug>(decision: Decision<Vec<Result<T, Refusal>>>
 }
 
 #[test]
-fn a_broker_gets_only_as_many_replicas_as_its_fence_can_name_until_the_upgrade_is_finalized() {
-    let image = with_topic(&cluster_at(0, &[1, 2]), 1, "t", vec![partition(&[2], &[2])]);
-    let image = with_wide_topic(&image, MAX_SINGLY_CHANGED_REPLICAS - 1);
-    let twice = create(&image, &[manual("a", &[(0, &[1])]), manual("b", &[(0, &[1])])]);
-    assert!(twice.reply[0].is_ok() && twice.reply[1].is_err());
-    let full = after(&image, twice.records);
-    let command = "kafka-features.sh upgrade --feature millrace.records.version=4";
-    let new = [manual("c", &[(0, &[2, 1])])];
-    let more = [MorePartitions { topic: "t".into(), count: 2, assignments: Some(vec![ids(&[1])]) }];
-    let replicas = Some(ids(&[1]));
-    let moves = [Reassignment { topic: "t".into(), index: 0, replicas, may_change_factor: true }];
-    check_refused(create(&full, &new), command);
-    check_refused(create_partitions(&full, &more, false, &mut random()), command);
-    check_refused(reassign(&full, &moves), command);
-    assert!(create(&full, &[manual("__consumer_offsets", &[(0, &[1])])]).reply[0].is_ok());
-    assert_eq!(fence(&full, &ids(&[2, 1])).reply, [b(2)], "broker 1 needs a batch of its own");
-
-    let finalized = raised_to(4, &full);
-    assert!(create(&finalized, &new).reply[0].is_ok());
-    assert_eq!(reassign(&finalized, &moves).reply, [Ok(())]);
-    assert_eq!(fence(&finalized, &ids(&[2, 1])).reply, ids(&[2, 1]));
+fn a_broker_with_many_replicas_in_few_states_gets_more_and_is_fenced_with_others() {
+    let image = with_topic(&cluster(&[1, 2]), 1, "t", vec![partition(&[2], &[2])]);
+    let full = with_wide_topic(&image, MAX_SINGLY_CHANGED_REPLICAS);
+    assert!(create(&full, &[manual("c", &[(0, &[2, 1])])]).reply[0].is_ok());
+    assert_eq!(fence(&full, &ids(&[2, 1])).reply, ids(&[2, 1]));
 }
 
 #[test]
-fn a_finalized_cluster_refuses_partitions_beyond_its_limit() {
+fn a_cluster_refuses_partitions_beyond_its_limit() {
     let image = with_wide_topic(&cluster(&[1]), MAX_CLUSTER_PARTITIONS - 1);
     assert!(create(&image, &[topic("last", 1, 1)]).reply[0].is_ok());
     check_refused(create(&image, &[topic("t", 2, 1)]), "at most 1200000 are allowed");
@@ -177,6 +161,16 @@ fn a_broker_with_many_replicas_in_too_many_states_gets_no_more() {
     let beyond = at_limit.speculate(&[distinct(last)]).unwrap();
     let on = |broker| [manual("t", &[(0, &[broker])])];
     assert!(create(&at_limit, &on(1)).reply[0].is_ok());
-    check_refused(create(&beyond, &on(1)), "use fewer distinct assignments");
-    assert!(create(&beyond, &on(2)).reply[0].is_ok());
+    let advice = "use fewer distinct assignments";
+    check_refused(create(&beyond, &on(1)), advice);
+    assert!(create(&beyond, &[manual("__consumer_offsets", &[(0, &[1])])]).reply[0].is_ok());
+    let elsewhere = create(&beyond, &on(2));
+    assert!(elsewhere.reply[0].is_ok());
+
+    let beyond = beyond.speculate(&elsewhere.records).unwrap();
+    let more = [MorePartitions { topic: "t".into(), count: 2, assignments: Some(vec![ids(&[1])]) }];
+    check_refused(create_partitions(&beyond, &more, false, &mut random()), advice);
+    let replicas = Some(ids(&[1]));
+    let moves = [Reassignment { topic: "t".into(), index: 0, replicas, may_change_factor: true }];
+    check_refused(reassign(&beyond, &moves), advice);
 }

@@ -9,8 +9,8 @@ use millrace_model::*;
 
 /// A cluster of brokers 1 to 4 with one partition, told in words: `1,2,3 isr 1,2 elr 3 leader 1`.
 /// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `low 1` (on
-/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `level 0` for a cluster
-/// below the newest level.
+/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `level 4` for metadata
+/// that an older release has stored, with brokers that support no higher level.
 pub fn world(text: &str) -> Image {
     let words: Vec<&str> = text.split(' ').collect();
     let list = |name: &str| -> Vec<i32> {
@@ -27,10 +27,12 @@ pub fn world(text: &str) -> Image {
     };
     let mut records: Vec<Record> = vec![Record::Cluster { id: "test".into() }];
     let level = list("level").first().map_or_else(newest_level, |level| *level as i16);
-    records.extend((level > 0).then(|| level_record(level)));
+    records.push(level_record(level));
+    let features = if has("level") { features_up_to(level) } else { FeatureRange::supported() };
     for id in 1..=4 {
         records.push(Record::RegisterBroker(Broker {
             fenced: list("fenced").contains(&id),
+            features: features.clone(),
             degraded: DegradedDirectories {
                 low_space: list("low").contains(&id).then_some(dir(id)).into_iter().collect(),
                 slow_sync: list("slow").contains(&id).then_some(dir(id)).into_iter().collect(),
@@ -95,7 +97,7 @@ pub fn told(image: &Image) -> String {
 /// the leader), `move 2,3`,
 /// `cancel`, `tamper 1` (a clean stop, and a start without its seal), `unusable 1`, `claim 2`, `order-named`,
 /// `unproven 1`, `assign 1` (its directory), `remount 1` (its first directory is back),
-/// `fence 1,2`, or a setting, `name=value`.
+/// `fence 1,2`, `raise` (the first batch on older metadata), or a setting, `name=value`.
 pub fn happen(image: &Image, event: &str) -> Image {
     let (verb, object) = event.split_once(' ').unwrap_or((event, ""));
     let number = || BrokerId(object.parse().unwrap());
@@ -107,6 +109,7 @@ pub fn happen(image: &Image, event: &str) -> Image {
         "beat" | "stop" | "low" | "freed" | "slow" | "fast" => beat(image, number(), verb),
         "restart" | "crash" | "wipe" | "remount" | "tamper" => restart(image, number(), verb),
         "lose-disk" => beat(image, number(), verb),
+        "raise" => raise_to_oldest_level(image).records,
         "assign" => {
             let known = image.broker(number()).unwrap();
             let assignment = (pid(1, 0), known.directories[0]);
@@ -206,7 +209,7 @@ fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
         features: FeatureRange::supported(),
         directories: vec![directory],
         has_offline_directories: false,
-        logs: LogList::Unavailable,
+        logs: LogList::Listed(LogsByDirectory::new()),
         clean_shutdown_epoch: ["restart", "tamper"].contains(&how).then_some(known.epoch),
         is_sealed: how == "restart",
     };
@@ -498,21 +501,6 @@ fn a_damaged_replica_leaves_the_isr_where_another_one_can_take_its_place() {
     let only_one_stays = "1,2 isr 1,2 leader 1";
     let before = told(&happen(&world(only_one_stays), "stop 2"));
     check(only_one_stays, "stop 2; damage 1", &format!("{before} damaged 1"));
-}
-
-#[test]
-fn a_cluster_at_level_0_records_no_damage_and_no_crash() {
-    let full = "1,2,3 isr 1,2,3 leader 1 min 2 level 0";
-    check(full, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1");
-    check(full, "fence 3; crash 1", "1,2,3 isr 2 elr 1 leader 2 epoch 1");
-    check(
-        "1,2,3 isr 1 elr 2,3 leader 1 min 2 level 0",
-        "damage 1",
-        "1,2,3 isr 2 elr 3 leader 2 epoch 1",
-    );
-    let alone = "1,2 isr 1 leader 1 level 0";
-    check(alone, "damage 1", "1,2 isr 1 leader 1 epoch 0");
-    check(alone, "wipe 1; beat 1; assign 1", "1,2 epoch 1 last 1");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod large_clusters;
 mod leadership;
 mod limits;
 mod model;
+mod older_levels;
 mod quotas;
 mod records;
 mod registry;

@@ -311,7 +311,7 @@ impl World {
             features: FeatureRange::supported(),
             directories: vec![node.directory],
             has_offline_directories: false,
-            logs: LogList::Unavailable,
+            logs: LogList::Listed(LogsByDirectory::new()),
             clean_shutdown_epoch: (stop == Stop::Clean).then_some(node.epoch),
             is_sealed: stop == Stop::Clean,
         };

@@ -34,15 +34,15 @@ fn the_most_specific_quota_of_each_kind_applies() {
         ranked().map(|(entity, rank)| change(entity, BYTES, Some(rank))).collect();
     changes[7].values.push(("request_percentage".into(), Some(0.5)));
     let mut image = cluster(&[1]);
-    assert_eq!(alter_quotas(&image, &[], &changes, true).records, []);
-    commit(&mut image, |image| alter_quotas(image, &[], &changes, false)).unwrap();
-    assert_eq!(alter_quotas(&image, &[], &changes, false).records, []);
+    assert_eq!(alter_quotas(&image, &changes, true).records, []);
+    commit(&mut image, |image| alter_quotas(image, &changes, false)).unwrap();
+    assert_eq!(alter_quotas(&image, &changes, false).records, []);
     for (entity, rank) in ranked() {
         let applying = image.quotas().applying_to("u", "c");
         assert_eq!(applying[&QuotaKind::Produce].1.get(), rank);
         assert_eq!(applying[&QuotaKind::Request].1.get(), 0.5);
         let removal = [change(entity, BYTES, None)];
-        commit(&mut image, |image| alter_quotas(image, &[], &removal, false)).unwrap();
+        commit(&mut image, |image| alter_quotas(image, &removal, false)).unwrap();
     }
     assert_eq!(image.quotas().entity_count(), 1);
 }
@@ -64,8 +64,7 @@ fn bad_quotas_are_refused() {
         ("user", BYTES, 1e19, "too large for a LONG."),
         ("ip=::1", CONNECTIONS, 3e9, "too large for an INT."),
     ] {
-        let decision =
-            alter_quotas(&cluster(&[1]), &[], &[change(entity, key, Some(value))], false);
+        let decision = alter_quotas(&cluster(&[1]), &[change(entity, key, Some(value))], false);
         let refusal = decision.reply.unwrap().remove(0).unwrap_err();
         assert!(refusal.to_string().contains(why) && decision.records.is_empty(), "{refusal}");
     }

@@ -1,7 +1,7 @@
 //! Records for many partitions have the same effect as a record for each partition.
 //!
-//! Two clusters take the same decisions, one below `millrace.records.version` 4 and one at it. After each
-//! step their partitions must be equal, and a delta must name what a comparison of all partitions finds.
+//! Each decision is applied as it is, and to one partition at a time. After each step both results
+//! must be equal, and a delta must name what a comparison of all partitions finds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -191,24 +191,77 @@ fn check_delta(old: &Image, new: &Image) {
     assert_eq!(Vec::from_iter(delta.placed()), Vec::from_iter(placed));
 }
 
-/// Takes the steps in both clusters. Their partitions must stay equal and valid.
+/// The state and the epochs of each partition.
+type Rows = BTreeMap<PartitionId, (SharedState, LeaderEpoch, PartitionEpoch)>;
+
+fn rows_of(image: &Image) -> Rows {
+    let row = |one: &Partition| (SharedState::clone(one), one.leader_epoch, one.partition_epoch);
+    image.partitions().map(|(id, partition)| (id, row(partition))).collect()
+}
+
+/// Applies `change` to the partition `id` alone.
+fn change_one(rows: &mut Rows, id: PartitionId, change: &PartitionChange) {
+    fn set<T: Clone>(field: &mut T, value: &Option<T>) {
+        value.iter().for_each(|value| field.clone_from(value));
+    }
+    let (state, leader_epoch, partition_epoch) = rows.get_mut(&id).unwrap();
+    set(&mut state.leader, &change.leader);
+    set(&mut state.replicas, &change.replicas);
+    set(&mut state.directories, &change.directories);
+    set(&mut state.isr, &change.isr);
+    set(&mut state.elr, &change.elr);
+    set(&mut state.last_known_elr, &change.last_known_elr);
+    set(&mut state.adding, &change.adding);
+    set(&mut state.removing, &change.removing);
+    set(&mut state.recovery, &change.recovery);
+    set(&mut state.durability, &change.durability);
+    set(&mut state.doubts, &change.doubts);
+    *partition_epoch = partition_epoch.next();
+    if change.leader.is_some() {
+        *leader_epoch = leader_epoch.next();
+    }
+}
+
+/// Applies `record` to one partition at a time. `next` is the image after its batch, and has the topics' settings.
+fn apply_singly(rows: &mut Rows, record: &Record, next: &Image) {
+    let settings =
+        |id: PartitionId| next.configs_of(&Resource::topic(&next.topic(id.topic).unwrap().name));
+    match record {
+        Record::Partition { id, partition } => {
+            let Partition { leader_epoch, partition_epoch, .. } = *partition;
+            rows.insert(*id, (SharedState::clone(partition), leader_epoch, partition_epoch));
+        }
+        Record::RemoveTopic { id } => rows.retain(|partition, _| partition.topic != *id),
+        Record::PartitionChange(change) => change_one(rows, change.id, change),
+        Record::ListChange { change, others } => {
+            others.iter().chain([&change.id]).for_each(|id| change_one(rows, *id, change));
+        }
+        Record::StateChanges(changes) => {
+            let before = rows.clone();
+            for (id, (state, ..)) in &before {
+                let is_alike = |change: &&PartitionChange| {
+                    before[&change.id].0 == *state && settings(change.id) == settings(*id)
+                };
+                changes.iter().filter(is_alike).for_each(|change| change_one(rows, *id, change));
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Takes the steps, and applies their records in both ways. The partitions must stay equal and valid.
 fn stay_equal(steps: &[Step]) -> Result<(), String> {
-    let start = cluster_at(0, &Vec::from_iter(1..=BROKERS));
+    let start = cluster(&Vec::from_iter(1..=BROKERS));
     let topics = [topic("t0", 20, 3), topic("t1", 20, 3), topic("t2", 8, 2), topic("t3", 4, 1)];
-    let mut single = after(&start, create(&start, &topics).records);
-    let mut shared = raised_to(4, &single);
+    let mut shared = after(&start, create(&start, &topics).records);
+    let mut single = rows_of(&shared);
     for step in steps {
-        let records = decide(&single, *step);
-        assert!(records.iter().all(|record| record.number() <= 24), "{records:?}");
-        let batch = Batch { based_on: single.version(), records };
-        let batch = Batch::decode(batch.encode().unwrap()).unwrap();
-        single =
-            single.apply(&batch, single.version().next()).map_err(|error| error.to_string())?;
         let batch = Batch { based_on: shared.version(), records: decide(&shared, *step) };
         let batch = Batch::decode(batch.encode().unwrap()).unwrap();
         let next =
             shared.apply(&batch, shared.version().next()).map_err(|error| error.to_string())?;
-        if !single.partitions().eq(next.partitions()) {
+        batch.records.iter().for_each(|record| apply_singly(&mut single, record, &next));
+        if single != rows_of(&next) {
             return Err("the partitions differ".to_owned());
         }
         check_delta(&shared, &next);
@@ -269,15 +322,12 @@ fn planted_bugs_are_found() {
 }
 
 #[test]
-fn the_new_records_need_their_level_and_change_no_state_twice() {
-    let image = with_topic(&cluster_at(0, &[1]), 1, "t", vec![partition(&[1], &[1]); 2]);
+fn a_record_changes_no_state_twice_and_no_missing_partition() {
+    let image = with_topic(&cluster(&[1]), 1, "t", vec![partition(&[1], &[1]); 2]);
     let change =
         |index| PartitionChange::of(pid(1, index), image.partition(pid(1, index)).unwrap());
     let refusal = |image: &Image, record| image.speculate(&[record]).unwrap_err().to_string();
     let list = |other| Record::ListChange { change: change(0), others: vec![other] };
-    assert!(refusal(&image, Record::StateChanges(vec![change(0)])).contains("no feature level"));
-    assert!(refusal(&image, list(pid(1, 1))).contains("no feature level"));
-    let image = raised_to(4, &image);
     assert!(refusal(&image, Record::StateChanges(vec![change(0), change(1)])).contains("twice"));
     assert!(refusal(&image, list(pid(1, 2))).contains("does not exist"));
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use millrace_metadata::decide::*;
-use millrace_metadata::feature_names::RECORDS;
 use millrace_metadata::*;
 use millrace_model::{
     ErrorCode, LeaderEpoch, ObjectName, Offset, PartitionId, Planted, StoreClaim, StoreOwner, Tier,
@@ -21,15 +20,11 @@ fn with_store() -> Vec<FeatureRange> {
     [FeatureRange::supported(), vec![FeatureRange::tier_store()]].concat()
 }
 
-fn older() -> Vec<FeatureRange> {
-    vec![FeatureRange { name: RECORDS.into(), min: 0, max: 4 }]
-}
-
-/// A cluster at this level. It has brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
-pub fn cluster_of(level: i16, features: [Vec<FeatureRange>; 2]) -> Image {
+/// A cluster of brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
+fn cluster_of(features: [Vec<FeatureRange>; 2]) -> Image {
     let register =
         |(id, features)| Record::RegisterBroker(Broker { features, ..broker(id, id.into()) });
-    let image = after(&cluster_at(level, &[]), (1..).zip(features).map(register).collect());
+    let image = after(&cluster(&[]), (1..).zip(features).map(register).collect());
     with_topic(&image, 1, "t", vec![partition(&[1, 2], &[1, 2]); 2])
 }
 
@@ -45,11 +40,7 @@ fn ask(image: &mut Image, broker: i32, change: &TierChange) -> Result<(), ErrorC
 }
 
 fn tiered() -> Image {
-    tiered_at(newest_level())
-}
-
-fn tiered_at(level: i16) -> Image {
-    let mut image = cluster_of(level, [with_store(), with_store()]);
+    let mut image = cluster_of([with_store(), with_store()]);
     alter(&mut image, "t", &[ENABLE]).unwrap();
     ask(&mut image, 2, &TierChange::Home("home".into())).unwrap();
     image
@@ -90,16 +81,14 @@ fn start_at(image: &mut Image, broker: i32, start: i64) -> Result<(), ErrorCode>
 }
 
 #[test]
-fn enabling_needs_a_finalized_upgrade_and_a_store_on_every_broker() {
+fn enabling_needs_a_store_on_every_broker() {
     let plain = FeatureRange::supported;
     let unsupported = ErrorCode::UnsupportedVersion;
-    for (features, level, code, words) in [
-        ([plain(), plain()], newest_level(), ErrorCode::InvalidConfig, "functionality is disabled"),
-        ([with_store(), plain()], newest_level(), unsupported, "broker 2 has none"),
-        ([with_store(), older()], 4, unsupported, "node 2 runs an older release"),
-        ([with_store(), with_store()], 0, unsupported, "millrace.records.version=4"),
+    for (features, code, words) in [
+        ([plain(), plain()], ErrorCode::InvalidConfig, "functionality is disabled"),
+        ([with_store(), plain()], unsupported, "broker 2 has none"),
     ] {
-        let before = cluster_of(level, features);
+        let before = cluster_of(features);
         let mut image = before.clone();
         let refusal = alter(&mut image, "t", &[ENABLE]).unwrap_err();
         assert!(refusal.code == code && refusal.to_string().contains(words), "{refusal}");
@@ -111,18 +100,17 @@ fn enabling_needs_a_finalized_upgrade_and_a_store_on_every_broker() {
 }
 
 #[test]
-fn a_tier_keeps_older_brokers_out_and_those_without_a_store() {
+fn a_tier_keeps_brokers_without_a_store_out() {
     let join = |image: &mut Image, features| {
         let node = Registration { features, ..registration(3, 3) };
         let sessions = Sessions::new(Duration::from_secs(1));
         commit(image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).is_ok()
     };
-    let image = &mut tiered_at(4);
-    assert_eq!(image.feature(RECORDS), 5);
-    assert!(!join(image, older()) && !join(image, FeatureRange::supported()));
+    let image = &mut tiered();
+    assert!(!join(image, FeatureRange::supported()));
     assert!(join(&mut image.clone(), with_store()));
     alter(image, "t", &[DISABLE, DELETE]).unwrap();
-    assert!(!join(image, older()) && join(image, FeatureRange::supported()));
+    assert!(join(image, FeatureRange::supported()));
 }
 
 #[test]
@@ -236,7 +224,6 @@ fn change_owner(image: &mut Image, change: OwnerChange) -> Result<(), ErrorCode>
 #[test]
 fn one_renewal_of_each_generation_wins() {
     let first = renewal(claim(1, 7));
-    assert_eq!(change_owner(&mut tiered_at(4), first), Err(ErrorCode::UnsupportedVersion));
     let image = &mut tiered();
     for _ in 0..2 {
         change_owner(image, first).unwrap();

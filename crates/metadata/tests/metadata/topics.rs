@@ -278,17 +278,14 @@ fn the_leaderships_of_a_dead_broker_are_spread_over_the_others() {
 
 #[test]
 fn a_thousand_partitions_fail_over_in_one_batch() {
-    // A record for the broker, and one for all partitions. At level 0, each partition needs its own.
-    for (level, records) in [(newest_level(), 2), (0, 1001)] {
-        let mut image = cluster_at(level, &[1, 2, 3]);
-        let topics: Vec<_> = (0..20).map(|n| topic(&format!("t{n}"), 50, 3)).collect();
-        image = after(&image, create(&image, &topics).records);
-        let decision = fence(&image, &[b(2)]);
-        assert_eq!(decision.records.len(), records);
-        let next = after(&image, decision.records);
-        assert_eq!(next.load(b(2)).leaders, 0);
-        assert_eq!(Delta::between(&image, &next).partitions.iter().count(), 1000);
-    }
+    let mut image = cluster(&[1, 2, 3]);
+    let topics: Vec<_> = (0..20).map(|n| topic(&format!("t{n}"), 50, 3)).collect();
+    image = after(&image, create(&image, &topics).records);
+    let decision = fence(&image, &[b(2)]);
+    assert_eq!(decision.records.len(), 2, "one for the broker, and one for all partitions");
+    let next = after(&image, decision.records);
+    assert_eq!(next.load(b(2)).leaders, 0);
+    assert_eq!(Delta::between(&image, &next).partitions.iter().count(), 1000);
 }
 
 #[test]

@@ -78,13 +78,6 @@ fn an_unclean_election_prefers_the_unverified_member() {
 }
 
 #[test]
-fn no_replica_is_doubted_before_the_cluster_is_finalized() {
-    let stopped = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3 level 5";
-    check(stopped, "crash 3; beat 3; unusable 3", "1,2,3 isr 3 elr 2 leader 3 epoch 1");
-    check("1,2 isr 1,2 leader 1 level 5", "claim 2", "1,2 isr 1,2 leader 1 epoch 0");
-}
-
-#[test]
 fn a_member_that_claims_leads_and_the_former_leader_leaves_the_isr() {
     check(FULL, "claim 3", "1,2,3 isr 2,3 leader 3 epoch 1");
     check(FULL, "fence 3; claim 2", "1,2,3 isr 2 elr 1 leader 2 epoch 1 unverified 1");
@@ -214,10 +207,8 @@ fn in_metadata_from_a_copy_every_replica_is_compared_with_a_second_one() {
 }
 
 #[test]
-fn epochs_and_producer_ids_jump_from_level_7_on() {
-    let image = world(&format!("{FULL} level 6"));
-    assert_eq!(jump_epochs(&image, |range| range.start), Decision::unchanged(false));
-    let before = raised_to(7, &image);
+fn epochs_and_producer_ids_jump() {
+    let before = world(FULL);
     let jumped = after(&before, jump_epochs(&before, |range| range.start).records);
     assert_eq!(jumped.next_producer_id().get(), before.next_producer_id().get() + 1_000_000_000);
     assert!(before.partitions().count() > 0);

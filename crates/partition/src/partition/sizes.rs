@@ -18,8 +18,8 @@ impl Partition<'_> {
         match node.store.presence(self.id, topic, place) {
             Presence::Awake(log) => Some((log.directory_id(), log.size_bytes())),
             Presence::Dormant(row) => Some((row.directory, row.size_bytes)),
-            Presence::Empty if image.allows_dormant_replicas() => Some((place?, 0)),
-            Presence::Empty | Presence::Unavailable => None,
+            Presence::Empty => Some((place?, 0)),
+            Presence::Unavailable => None,
         }
     }
 

@@ -79,10 +79,10 @@ fn claim_in(image: &Image) -> Option<StoreClaim> {
     image.store_owner().map(|owner| owner.claim)
 }
 
-/// What calls for a round at once when it changes: the home, the level, and whether an adoption runs.
-fn situation(image: &Image) -> (Option<String>, bool, bool) {
+/// What calls for a round at once when it changes: the home, and whether an adoption runs.
+fn situation(image: &Image) -> (Option<String>, bool) {
     let is_adopting = image.store_owner().is_some_and(|owner| owner.is_adopting);
-    (image.tier_home().map(str::to_owned), image.has_store_owners(), is_adopting)
+    (image.tier_home().map(str::to_owned), is_adopting)
 }
 
 impl Holder {
@@ -150,8 +150,7 @@ impl Holder {
     fn next_claim(&self, claims: &Claims) -> Option<StoreClaim> {
         let draw = || self.node.host.random.u64();
         let Some(StoreOwner { claim, is_adopting, .. }) = claims.owner else {
-            let makes_claims = self.node.image().has_store_owners();
-            return makes_claims.then(|| StoreClaim { generation: 1, token: draw() });
+            return Some(StoreClaim { generation: 1, token: draw() });
         };
         let generation = claim.generation.checked_add(1).filter(|_| !is_adopting)?;
         if self.tiers.ownership.is_of_this_run(claims.owner) {

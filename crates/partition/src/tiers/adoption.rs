@@ -76,12 +76,6 @@ impl StoreOrder {
         let step =
             StoreStep::of(self.request.step).ok_or_else(|| invalid("The step is unknown."))?;
         let image = self.node.image();
-        if !image.has_store_owners() {
-            let why = "This needs a finalized upgrade, after which you cannot downgrade to an \
-                 older release; run: millrace features upgrade --feature \
-                 millrace.records.version=8";
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
-        }
         match step {
             StoreStep::Inspect => return Box::pin(self.inspect()).await,
             StoreStep::Find => return Box::pin(self.find()).await,

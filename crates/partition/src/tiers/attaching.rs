@@ -346,7 +346,6 @@ impl StoreOrder {
         let step = i32::from(!Planted::NamesRepeat.is_here());
         let epoch = LeaderEpoch(partition.last_epoch.get() + step);
         let mut draft = Draft::begin(&self.tiers.remote, &partition.tier, epoch, facts).await?;
-        draft.hide_checksums();
         draft.drop_progress(|_| true);
         draft.forget_producers().await?;
         Ok(draft.finish().await?.pointer)

@@ -82,9 +82,6 @@ impl<'a> Change<'a> {
             settings: Vec::from_iter(settings),
         };
         let mut draft = Draft::begin(&tiers.remote, source, epoch, facts).await?;
-        if image.has_store_owners() {
-            draft.hide_checksums();
-        }
         draft.drop_progress(|task| image.open_erasures().iter().all(|order| order.id != task));
         Ok(Change { draft, epoch, orphans: Orphans { tiers, tier: tier.clone(), may_exist: true } })
     }

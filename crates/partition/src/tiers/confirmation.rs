@@ -34,8 +34,7 @@ impl Tiers {
         home: &str,
     ) -> Result<bool, TierError> {
         let image = node.image();
-        let is_needed = image.has_store_owners() && image.witnesses_of(node.id).next().is_some();
-        if !is_needed {
+        if image.witnesses_of(node.id).next().is_none() {
             return Ok(true);
         }
         if [Planted::StoreNotConfirmed, Planted::WrongBucket].into_iter().any(Planted::is_here) {

@@ -78,7 +78,7 @@ impl Tiers {
         let may_change = |owner: Option<StoreOwner>| {
             self.ownership.is_of_this_run(owner) && owner.is_some_and(|owner| !owner.is_adopting)
         };
-        if image.has_store_owners() && !may_change(image.store_owner()) {
+        if !may_change(image.store_owner()) {
             return Err(TierError::Changed);
         }
         let home = image.tier_home().ok_or(TierError::Changed)?;
@@ -88,8 +88,6 @@ impl Tiers {
         let claims = self.claims(node, home).await?;
         match claims.standing {
             Standing::Owner if may_change(claims.owner) => Ok(()),
-            // Before its upgrade is finalized, a cluster makes no claim.
-            Standing::Unclaimed if !image.has_store_owners() => Ok(()),
             _ => Err(TierError::Changed),
         }
     }

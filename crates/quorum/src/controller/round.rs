@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::log_limited;
-use millrace_metadata::{BatchWriter, Image, Sessions};
+use millrace_metadata::{BatchWriter, Image, OLDEST_LEVEL, Sessions, decide, feature_names};
 
 use super::PendingDecision;
 use crate::error::DecideError;
@@ -95,8 +95,17 @@ impl Round {
     pub(super) async fn decide(&mut self, member: &Member) -> Option<DecidedBatch> {
         let clock = &member.host.clock;
         let base = member.images.borrow().clone();
-        let mut image = Image::clone(&base);
         let mut batch = BatchWriter::new(base.version());
+        let mut image = match raise_level(&base, &mut batch) {
+            Ok(image) => image,
+            Err(error) => {
+                log_limited!(error, member.peers.me, %error, "cannot raise the metadata to level {OLDEST_LEVEL}, so this controller changes nothing; upgrade through release 0.5.0");
+                while let Some((_, pending)) = self.queue.pop() {
+                    pending.resolve(Err(DecideError::Invalid(error.clone())));
+                }
+                return None;
+            }
+        };
         let mut decisions = Vec::new();
         let ends_at = clock.now() + MAX_ROUND_TIME;
         while batch.record_count() < MAX_RECORDS
@@ -138,4 +147,22 @@ impl Round {
         decisions.into_iter().for_each(|(_, decision)| decision.resolve(Ok(base.version())));
         None
     }
+}
+
+/// Begins `batch` with the rise to [`OLDEST_LEVEL`] if `base` is below it, and returns the image after that. Each round
+/// does this, because the write of an earlier round may have failed. So no decision sees a lower level.
+fn raise_level(base: &Image, batch: &mut BatchWriter) -> Result<Image, String> {
+    let raising = decide::raise_to_oldest_level(base);
+    if raising.records.is_empty() {
+        return Ok(base.clone());
+    }
+    let image = base.speculate(&raising.records).map_err(|error| error.to_string())?;
+    batch.add(&raising.records).map_err(|error| error.to_string())?;
+    tracing::info!(
+        from = base.feature(feature_names::RECORDS),
+        fenced = ?raising.reply,
+        "raising {} to {OLDEST_LEVEL}; brokers of older releases are fenced until they start with this release",
+        feature_names::RECORDS
+    );
+    Ok(image)
 }

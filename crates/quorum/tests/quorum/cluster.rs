@@ -495,14 +495,7 @@ impl Cluster {
             incarnation: node.incarnation,
             listeners: Vec::new(),
             rack: None,
-            features: millrace_metadata::SUPPORTED_FEATURES
-                .iter()
-                .map(|(name, min, max)| millrace_metadata::FeatureRange {
-                    name: (*name).to_owned(),
-                    min: *min,
-                    max: *max,
-                })
-                .collect(),
+            features: millrace_metadata::FeatureRange::supported(),
             directories: vec![DirectoryId(Uuid([id as u8; 16]))],
             has_offline_directories: false,
             node_listener: None,

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_metadata::feature_names::RECORDS;
+use millrace_metadata::{Decision, Image, OLDEST_LEVEL, Record};
 use millrace_model::liveness::QuorumTimes;
 
 use crate::cluster::{Cluster, trace, until};
@@ -157,4 +159,23 @@ fn a_controlled_shutdown_is_granted_and_ends_fenced() {
     cluster.on(4, async move { session.controlled_shutdown().await });
     println!("a controlled shutdown took {:?}", begun.elapsed());
     cluster.wait_for_fenced(controller, 4, true);
+}
+
+#[test]
+fn a_decision_never_sees_metadata_below_the_oldest_level() {
+    trace();
+    let cluster = Cluster::started(1, 1);
+    let controller = cluster.wait_for_controller();
+    let quorum = cluster.quorum(controller).clone();
+    let level = cluster.on(controller, async move {
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        let older = Record::FeatureLevel { name: RECORDS.into(), level: 4 };
+        let store =
+            move |_: &Image, _: &mut _, _| Decision { records: vec![older.clone()], reply: () };
+        quorum.decide(deadline, store).await.unwrap();
+        let look = |image: &Image, _: &mut _, _| Decision::unchanged(image.feature(RECORDS));
+        quorum.decide(deadline, look).await.unwrap().0
+    });
+    assert_eq!(level, OLDEST_LEVEL);
+    assert_eq!(cluster.quorum(controller).image().feature(RECORDS), OLDEST_LEVEL);
 }

@@ -86,7 +86,7 @@ impl Core {
             // A follower that is further behind commits nothing, and cannot enter the ISR.
             None => self.bounds.durable_end >= self.evidence.leader_high_watermark,
         };
-        if !is_needed || !self.view.verifies_replicas {
+        if !is_needed {
             return false;
         }
         if !self.evidence.is_storing && fx.job.is_none() {

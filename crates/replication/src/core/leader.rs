@@ -367,7 +367,7 @@ impl Core {
     /// since one disk may forget a deletion (REPL-29).
     pub fn low_watermark(&self, log: &dyn LogView) -> Option<Offset> {
         let leader = self.state.leader()?;
-        if self.view.verifies_replicas && leader.image.isr.len() == 1 && leader.image.min_isr > 1 {
+        if leader.image.isr.len() == 1 && leader.image.min_isr > 1 {
             return None;
         }
         let mut live = leader.followers.iter().filter(|follower| !follower.is_gone);
@@ -468,7 +468,6 @@ mod tests {
         let view = View {
             own_epoch: Some(BrokerEpoch(11)),
             brokers: [(BrokerId(1), peer(11)), (FOLLOWER, peer(12))].into(),
-            verifies_replicas: true,
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

@@ -119,8 +119,7 @@ fn a_search_of_all_short_runs_finds_what_is_left_out() {
         (core(Planted::CommitsBelowMinIsr), 2, 4, MEMBER_LACKS),
         (controller(Lapse::SameEpochAfterRestart), 1, 4, WATERMARK_FALLS),
     ] {
-        let verifies = lapse != Some(Lapse::SameEpochAfterRestart);
-        let setup = Setup { planted, lapse, verifies, ..Setup::new(2, min_isr) };
+        let setup = Setup { planted, lapse, ..Setup::new(2, min_isr) };
         let found = Planted::during(setup.planted, || exhaustive::explore(&setup, depth));
         assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
     }
@@ -168,19 +167,6 @@ fn tiers_break_no_invariant() {
 }
 
 #[test]
-fn a_cluster_that_verifies_no_replica_breaks_no_invariant() {
-    for (replicas, min_isr, sleeps, damages, tiers) in [
-        (2, 1, true, true, false),
-        (2, 2, false, false, false),
-        (3, 1, true, false, true),
-        (3, 2, false, true, false),
-    ] {
-        let setup = Setup { sleeps, damages, tiers, ..Setup::new(replicas, min_isr) };
-        check_safe(setup.unverifying(), 400);
-    }
-}
-
-#[test]
 fn one_wrong_node_costs_no_record() {
     for (replicas, sleeps) in [(2, false), (3, false), (2, true), (3, true)] {
         check_safe(Setup { sleeps, ..Setup::with_wrong_node(replicas) }, 1500);
@@ -200,7 +186,6 @@ fn leaving_a_rule_of_verification_out_is_noticed() {
     ] {
         check_noticed(Setup { planted: Some(planted), ..Setup::with_wrong_node(2) }, wanted);
     }
-    check_noticed(Setup::with_wrong_node(3).unverifying(), MEMBER_LACKS);
 }
 
 #[test]
@@ -223,10 +208,11 @@ fn repairing_without_a_new_leadership_is_noticed() {
         lapse: Some(Lapse::SameEpochAfterDamage),
         damages: true,
         wipes: false,
+        // With crashes, nearly all walks that notice it end at an assertion of the core, which does not count.
+        crash_share: 0,
         ..Setup::new(2, 1)
     };
-    // Where replicas are verified, these walks end only at an assertion of the core, which does not count.
-    check_noticed(setup.unverifying(), MEMBER_LACKS);
+    check_noticed(setup, MEMBER_LACKS);
 }
 
 /// A broker epoch that went unnoticed, of a follower whose disk was wiped.
@@ -260,8 +246,7 @@ fn leaving_a_step_of_the_core_out_is_noticed() {
 fn leaving_a_rule_of_the_controller_out_is_noticed() {
     for (lapse, setup, wanted) in [
         (Lapse::PartitionEpochUnchecked, Setup::new(2, 1), MEMBER_LACKS),
-        // A controller that verifies replicas fences a restarted leader, which begins a new epoch anyway.
-        (Lapse::SameEpochAfterRestart, Setup::new(2, 1).unverifying(), WATERMARK_FALLS),
+        (Lapse::SameEpochAfterRestart, Setup::new(2, 1), WATERMARK_FALLS),
         (Lapse::ElrKeptWhenMinIsrChanges, Setup::new(3, 2), MEMBER_LACKS),
     ] {
         check_noticed(Setup { lapse: Some(lapse), wipes: false, ..setup }, wanted);

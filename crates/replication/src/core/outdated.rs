@@ -18,7 +18,6 @@ impl Core {
         let compacted_end = log.compacted_end().min(self.bounds.log_end);
         (self.bounds.log_start.next()..compacted_end).contains(&to)
             && Assignment::Follow(follower.image).can_be_refetched()
-            && self.view.verifies_replicas
             && self.tier.is_none()
     }
 
@@ -46,7 +45,7 @@ impl Core {
             follower.harmless_drops_end = dropped_end;
             return false;
         }
-        if !self.view.verifies_replicas || self.tier.is_some() {
+        if self.tier.is_some() {
             return false;
         }
         self.start_job(Job::CopyAnew(log_start), fx);

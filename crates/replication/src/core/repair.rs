@@ -157,7 +157,6 @@ mod tests {
             let view = View {
                 own_epoch: Some(BrokerEpoch(11)),
                 brokers: [(BrokerId(1), peer(11)), (BrokerId(2), peer(12))].into(),
-                verifies_replicas: true,
             };
             let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
             let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

@@ -70,7 +70,7 @@ impl Core {
         let (RoleState::Follower(follower), Some(leader)) = (&self.state, truncate.leader) else {
             return false;
         };
-        if !self.view.verifies_replicas || !follower.image.in_isr_or_elr {
+        if !follower.image.in_isr_or_elr {
             return false;
         }
         // The leader is the wrong node, and its log may be wrong before the damage too.

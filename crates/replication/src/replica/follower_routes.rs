@@ -334,8 +334,7 @@ mod tests {
         let peer =
             PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
         let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
-        *shared.view.write() =
-            Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers, ..View::default() });
+        *shared.view.write() = Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers });
         let assigned = AssignedReplica {
             id: PartitionId { topic: TopicId(Uuid([5; 16])), index: 0 },
             topic: TopicName::new("t").unwrap(),

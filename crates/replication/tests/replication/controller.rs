@@ -117,7 +117,6 @@ impl Image {
                 continue;
             }
             let view = ClusterView {
-                verifies_replicas: true,
                 own_epoch: Some(self.brokers[id].epoch),
                 brokers: self.brokers.clone(),
             };

@@ -121,11 +121,7 @@ impl Draft<'_> {
             identity.exact = digest(&normal.identity());
         } else if id.is_none() || is_descriptor {
             // An import keeps its text, and so its GUID.
-            let keeps_spelling = !self.is_finalized
-                && !is_descriptor
-                && needs_own_spelling(&definition, &references)?;
-            let text = if keeps_spelling { sent_text.as_str() } else { definition.text() };
-            text.clone_into(&mut schema.text);
+            definition.text().clone_into(&mut schema.text);
             if flaw.is_some() {
                 // Nothing has checked yet that the printed text can be read.
                 Definition::parse_stored(schema.kind, &schema.text, &references)?;
@@ -213,15 +209,6 @@ impl Draft<'_> {
 /// with CR. This changes new texts and not the parser, so that stored texts keep their meaning.
 fn without_lone_cr(text: &str) -> String {
     Vec::from_iter(text.split("\r\n").map(|part| part.replace('\r', "\n"))).join("\r\n")
-}
-
-/// Whether a broker of 0.4.0 gives a schema the same id only if it is stored as it was sent. That release
-/// compares the texts of Protobuf across subjects, and Avro's attributes that the canonical text drops.
-fn needs_own_spelling(definition: &Definition, references: &[Referenced]) -> Result<bool> {
-    let kind = definition.kind();
-    Ok(kind == SchemaType::Protobuf
-        || Definition::parse_stored(kind, definition.text(), references)?.legacy_identity()
-            != definition.legacy_identity())
 }
 
 /// The schema, and the reason if only a stored version may be like it.

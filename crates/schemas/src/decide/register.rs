@@ -156,9 +156,7 @@ impl Draft<'_> {
     /// The origin of a version that is registered now (SCHEMA-10).
     fn new_origin(&self) -> Origin {
         let mut earlier = self.registry.versions_of(&self.route.subject, true);
-        if !self.is_finalized {
-            Origin::Legacy
-        } else if earlier.any(|version| version.origin == Origin::Legacy) {
+        if earlier.any(|version| version.origin == Origin::Legacy) {
             Origin::Adopted
         } else {
             Origin::Registered

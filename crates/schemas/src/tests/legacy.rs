@@ -169,15 +169,16 @@ fn a_file_of_the_release_keeps_its_id_in_another_subject_and_after_a_soft_deleti
 }
 
 #[test]
-fn before_the_upgrade_is_finalized_versions_are_stored_so_that_the_release_finds_them() {
+fn versions_that_0_5_0_stored_before_its_upgrade_was_finalized_keep_their_ids() {
     let documented =
         r#"{"type":"record","name":"R","fields":[{"name":"a","type":{"type":"int","doc":"x"}}]}"#;
-    let mut bench = Bench { is_upgrading: true, ..Bench::default() };
-    assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_FILE)), 1);
-    assert_eq!(bench.call("GET /schemas/ids/1")["schema"], KEY_FILE);
-    assert_eq!(bench.register("b", documented)["schema"], documented);
-    assert_eq!(bench.register("c", r#"{ "type": "int" }"#)["schema"], "\"int\"");
-    bench.is_upgrading = false;
+    let mut bench = Bench::default();
+    for (subject, id, mut stored) in
+        [("a", 1, protobuf(KEY_FILE)), ("b", 2, json!({"schema": documented}))]
+    {
+        stored["millraceOrigin"] = "legacy".into();
+        store(&mut bench, subject, id, stored, true);
+    }
     bench.compact();
     assert_eq!(id_of(&mut bench, "a", &protobuf(KEY_RESPELLED)), 1);
     assert_eq!(bench.register("b", documented)["id"], 2);

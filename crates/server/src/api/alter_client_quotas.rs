@@ -27,8 +27,8 @@ pub async fn handle(
 ) -> Result<AlterClientQuotasResponse, Refusal> {
     let changes: Vec<_> = request.entries.iter().map(change).collect();
     let validate_only = request.validate_only;
-    let alter = move |image: &_, voters: &_| alter_quotas(image, voters, &changes, validate_only);
-    let outcomes = security_decisions::store(context, alter).await?;
+    let alter = move |image: &_| alter_quotas(image, &changes, validate_only);
+    let outcomes = security_decisions::change(context, alter).await?;
     let mut entries = Vec::new();
     for (entry, outcome) in request.entries.iter().zip(outcomes) {
         if outcome.is_ok() && !validate_only {

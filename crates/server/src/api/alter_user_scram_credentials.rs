@@ -38,8 +38,8 @@ pub async fn handle(
     }
     let (names, changes): (Vec<_>, Vec<_>) = by_user.into_iter().unzip();
     let random = context.node.host.random.clone();
-    let altered = security_decisions::store_each(context, changes, move |image, voters, valid| {
-        alter_scram_users(image, voters, valid).with_decoy_key(image, || random.uuid())
+    let altered = security_decisions::store_each(context, changes, move |image, valid| {
+        alter_scram_users(image, valid).with_decoy_key(image, || random.uuid())
     })
     .await?;
     altered.iter().flatten().for_each(|change| audit(context, change));

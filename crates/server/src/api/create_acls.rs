@@ -25,15 +25,7 @@ pub async fn handle(
     acls::check_enabled(context)?;
     check_change_count(request.creations.len())?;
     let parsed: Vec<_> = request.creations.iter().map(parse).collect();
-    let readers = if parsed.iter().flatten().any(Acl::has_address_range) {
-        Some(security_decisions::readers_of_kafka_4_4(context).await?)
-    } else {
-        None
-    };
-    let created = security_decisions::store_each(context, parsed, move |image, voters, acls| {
-        create_acls(image, readers.as_deref().unwrap_or(voters), acls)
-    });
-    let created = created.await?;
+    let created = security_decisions::store_each(context, parsed, create_acls).await?;
     for acl in created.iter().flatten() {
         context.audit_cluster_change(Operation::Alter, format_args!("created ACL {acl}"));
     }

@@ -38,9 +38,7 @@ pub async fn handle(
         return Err(ErrorCode::DelegationTokenAuthorizationFailed.into());
     }
     let stored = token.clone();
-    let created = security_decisions::store(context, move |image, voters| {
-        create_token(image, voters, &stored)
-    });
+    let created = security_decisions::change(context, move |image| create_token(image, &stored));
     // The response has no field for the reason.
     created.await.inspect_err(|why| {
         log_limited!(warn, why.code.code(), requester = ?token.requester.as_str(), %why,

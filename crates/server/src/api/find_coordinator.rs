@@ -9,7 +9,6 @@
 //!
 //! The key of a share partition is `group:topic id:partition`. Its group alone chooses the coordinator.
 
-use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_coordinator_runtime::{CoordinatorKind, Groups, ShareStates, TransactionalIds};
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind, Uuid};
@@ -42,10 +41,9 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
     let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
     let refuse_all = |error, why| keys.iter().map(|key| refused(key, error, why)).collect();
     let mut coordinators = match (request.key_type, context.api_version) {
-        (GROUP, _) => find::<Groups>(context, ResourceKind::Group, &keys, |_| Ok(())).await,
+        (GROUP, _) => find::<Groups>(context, ResourceKind::Group, &keys).await,
         (TRANSACTION, _) => {
-            find::<TransactionalIds>(context, ResourceKind::TransactionalId, &keys, check_brokers)
-                .await
+            find::<TransactionalIds>(context, ResourceKind::TransactionalId, &keys).await
         }
         (SHARE, 6..) => match context.authorize_cluster(Operation::ClusterAction).await {
             Ok(_) => find_share_coordinators(context, &keys).await,
@@ -62,28 +60,22 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-/// The coordinators of keys of one kind. A missing topic is created if `may_create` allows that.
+/// The coordinators of keys of one kind. A missing topic is created.
 async fn find<K: CoordinatorKind>(
     context: &Context,
     kind: ResourceKind,
     keys: &[String],
-    may_create: fn(&Image) -> Result<(), (ErrorCode, String)>,
 ) -> Vec<Coordinator> {
     let names = keys.iter().map(String::as_str);
     let grants = context.authorize_each(Operation::Describe, kind, names).await;
-    let mut possible = Ok(());
     let image = context.node.image();
     if image.topic_named(K::TOPIC).is_none() && keys.iter().any(|key| grants.allows(key)) {
-        possible = may_create(&image);
-        if possible.is_ok() {
-            internal::create_missing::<K>(context).await;
-        }
+        internal::create_missing::<K>(context).await;
     }
     let image = context.node.image();
-    let found = keys.iter().map(|key| match (grants.get(key), &possible) {
-        (Err(error), _) => refused(key, error, None),
-        (_, Err((error, why))) => refused(key, *error, Some(why)),
-        _ => coordinator::<K>(context, &image, key)
+    let found = keys.iter().map(|key| match grants.get(key) {
+        Err(error) => refused(key, error, None),
+        Ok(_) => coordinator::<K>(context, &image, key)
             .unwrap_or_else(|| refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE)),
     });
     found.collect()

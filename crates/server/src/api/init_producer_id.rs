@@ -8,7 +8,6 @@
 //! Left out: version 6, two-phase commit (KIP-939), which is not stable in Kafka.
 
 use millrace_coordinator::txn::{Change, InitProducerId, Producer};
-use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use millrace_protocol::messages::init_producer_id_response::InitProducerIdResponse;
@@ -48,7 +47,6 @@ async fn init(context: &Context, request: &InitProducerIdRequest) -> Result<Prod
     let Some(id) = &request.transactional_id else {
         return Ok(Producer::new(unused_producer_id(context).await?.get(), 0));
     };
-    check_brokers(&context.node.image()).map_err(|(error, _)| error)?;
     let timeout_ms = request.transaction_timeout_ms;
     let init = |fresh_id| Change::InitProducerId(InitProducerId { timeout_ms, producer, fresh_id });
     ask_for_producer(context, id, None, init).await

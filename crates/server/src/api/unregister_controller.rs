@@ -9,7 +9,6 @@ use millrace_protocol::messages::unregister_controller_request::UnregisterContro
 use millrace_protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 
 use super::{Context, decide};
-use crate::api::common::security_decisions::readers_of_kafka_4_4;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -23,9 +22,8 @@ pub async fn handle(
     request: &UnregisterControllerRequest,
 ) -> Result<UnregisterControllerResponse, Refusal> {
     let id = BrokerId(request.controller_id);
-    let voters = readers_of_kafka_4_4(context).await?;
     let local = context.node.id;
-    let unregister = move |image: &_| unregister_controller(image, &voters, local, id);
+    let unregister = move |image: &_| unregister_controller(image, local, id);
     decide(context, TIMEOUT_MS, unregister).await??;
     context.audit_cluster_change(Operation::Alter, format_args!("unregistered controller {id}"));
     Ok(UnregisterControllerResponse::default())

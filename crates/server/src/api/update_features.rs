@@ -6,10 +6,11 @@
 //! All features change or none.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use millrace_metadata::decide::{FeatureUpdate, UpgradeKind, update_features};
 use millrace_metadata::{Refusal, feature_names};
-use millrace_model::{ErrorCode, Operation};
+use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
 };
@@ -18,10 +19,12 @@ use millrace_protocol::messages::update_features_response::{
 };
 
 use super::{Context, decide};
-use crate::api::common::security_decisions::voters;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
+
+/// The voters of a new cluster register within this time if they are running.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(3);
 
 /// Changes the cluster's features.
 pub async fn handle(
@@ -58,6 +61,22 @@ pub fn refuse(_request: &UpdateFeaturesRequest, why: Refusal) -> UpdateFeaturesR
     let error_code = why.code.code();
     let error_message = why.message;
     UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
+}
+
+/// The voters, after a short wait for those that have not registered yet.
+async fn voters(context: &Context) -> Result<Vec<BrokerId>, Refusal> {
+    let quorum = &context.node.quorum;
+    let described = quorum.describe().await;
+    let described =
+        described.map_err(|why| Refusal::new(ErrorCode::RequestTimedOut, why.to_string()))?;
+    let voters = described.replicas.iter().filter(|replica| replica.voter);
+    let voters: Vec<_> = voters.map(|voter| voter.id).collect();
+    let mut images = quorum.images();
+    let registered =
+        images.wait_for(|image| voters.iter().all(|id| image.controller(*id).is_some()));
+    // If a voter does not register in time, the decision names it.
+    let _ = tokio::time::timeout(REGISTRATION_WAIT, registered).await;
+    Ok(voters)
 }
 
 fn read(request: &UpdateFeaturesRequest, api_version: i16) -> Result<Vec<FeatureUpdate>, Refusal> {

@@ -103,9 +103,6 @@ impl Reconciler {
                 }
                 mark.update().await;
                 self.set_renamed_logs_aside(&image).await;
-                if image.has_snapshot_tags() {
-                    self.node.broker().store.enable_snapshot_tags();
-                }
                 settle_unerased_logs(&self.node).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
@@ -171,27 +168,17 @@ impl Reconciler {
         let outdated = comparison.given_back();
         self.settle_unerased_cuts(&placement.image, &outdated);
         broker.replicas.update(view.clone(), Vec::new(), outdated);
-        if placement.image.has_snapshot_tags() {
-            broker.store.enable_snapshot_tags();
-        }
         if placement.image.is_release_0_6_finalized() {
             broker.store.enable_encrypted_journals();
         }
-        let allows_dormant = placement.image.allows_dormant_replicas();
-        if allows_dormant {
-            broker.store.enable_dormancy();
-            broker.replicas.show(view.clone(), placement.clone());
-        }
+        broker.replicas.show(view.clone(), placement.clone());
         let keeps_all =
             placement.settings.config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS) < 0;
-        let changes =
-            if allows_dormant && !keeps_all { comparison.of_awake() } else { comparison.of_all() };
+        let changes = if keeps_all { comparison.of_all() } else { comparison.of_awake() };
         broker.replicas.update(view, changes.assigned, changes.removed);
         broker.replicas.wake_later(changes.to_wake);
-        if allows_dormant {
-            comparison.notify_watchers();
-            comparison.count_isr_changes();
-        }
+        comparison.notify_watchers();
+        comparison.count_isr_changes();
     }
 
     /// Outdated logs may have missed an erasure, and so may what was cut from them (ERASE-15).
@@ -374,5 +361,5 @@ fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>) -> ClusterView {
         (broker.id, view)
     };
     let brokers = image.brokers().map(peer).collect();
-    ClusterView { own_epoch, brokers, verifies_replicas: image.verifies_replicas() }
+    ClusterView { own_epoch, brokers }
 }

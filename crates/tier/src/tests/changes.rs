@@ -147,9 +147,6 @@ async fn a_lost_or_damaged_manifest_costs_no_record() {
 #[tokio::test(start_paused = true)]
 async fn a_sealed_manifest_shows_no_checksum_of_records() {
     let mut bench = Bench::filled(Some(FIRST_KEY)).await;
-    let mut draft = bench.draft().await;
-    draft.hide_checksums();
-    bench.commit(draft).await;
     bench.restart(Some(FIRST_KEY));
     let manifest = bench.remote.manifest(&bench.tier).await.unwrap();
     assert!(manifest.segments.iter().all(|segment| segment.index_checksum == 0));

@@ -43,7 +43,7 @@ impl Bench {
         });
         let change =
             QuotaChange { entity: parts.collect(), values: vec![(kind.name().into(), value)] };
-        let records = alter_quotas(&self.image, &[], &[change], false).records;
+        let records = alter_quotas(&self.image, &[change], false).records;
         let based_on = self.image.version();
         self.image = self.image.apply(&Batch { based_on, records }, based_on.next()).unwrap();
         self.quotas.load(&self.image);

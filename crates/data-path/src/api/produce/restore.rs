@@ -92,9 +92,6 @@ async fn find_replica(
         let message = format!("Cannot restore internal topic {name}");
         return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
     }
-    // A follower without transactions would show aborted records.
-    millrace_coordinator_runtime::transactions::check_brokers(&image)
-        .map_err(|(code, why)| PartitionError::with(code, why))?;
     Ok(replica_of(context, &image, PartitionId { topic: topic.id, index }).await?)
 }
 

@@ -35,7 +35,7 @@ struct Order {
     tiers: Vec<Partition>,
     #[prost(bool, tag = "10")]
     is_cancelled: bool,
-    /// Absent below `millrace.records.version` 10.
+    /// Absent in an order without a number.
     #[prost(uint32, tag = "11")]
     number: u32,
     /// For a topic: the partitions that the order with `number` has covered.

@@ -10,8 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use millrace_metadata::Decision;
-use millrace_metadata::decide::{self, Heartbeat, Registration};
+use millrace_metadata::decide::{self, Heartbeat};
 use millrace_model::BrokerId;
 use millrace_model::liveness::PeerState;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -68,7 +67,7 @@ impl ActiveController<'_> {
                 drop(image);
                 if let Some(resumed) = resumed {
                     let _ = answer.send(Ok(resumed));
-                    return self.queue_amendment(registration);
+                    return;
                 }
                 let deadline = self.member.host.clock.now() + REGISTRATION_TIMEOUT;
                 self.registering.insert(registration.id);
@@ -105,17 +104,5 @@ impl ActiveController<'_> {
             decide::heartbeat(image, sessions, &beat, now).map(drop)
         });
         self.queued_heartbeats.insert(id, answer);
-    }
-
-    /// A controller of an older release may have recorded less of the registration than this one does.
-    fn queue_amendment(&mut self, registration: Box<Registration>) {
-        self.queue_own_decision(Priority::Urgent, move |image, sessions, now| {
-            let known = image.broker(registration.id);
-            if known.is_some_and(|known| known.incarnation == registration.incarnation) {
-                decide::register_broker(image, sessions, &registration, now).map(drop)
-            } else {
-                Decision::unchanged(())
-            }
-        });
     }
 }

@@ -27,7 +27,6 @@ pub(super) struct Image {
     pub(super) isr: Vec<BrokerId>,
     pub(super) elr: Vec<BrokerId>,
     pub(super) unverified: Vec<BrokerId>,
-    pub(super) verifies: bool,
     pub(super) leader: Option<BrokerId>,
     pub(super) epoch: LeaderEpoch,
     pub(super) partition_epoch: PartitionEpoch,
@@ -41,14 +40,13 @@ pub(super) fn index(id: BrokerId) -> usize {
 }
 
 impl Image {
-    pub(super) fn first(replicas: i32, min_isr: usize, verifies: bool) -> Image {
+    pub(super) fn first(replicas: i32, min_isr: usize) -> Image {
         let broker = |id| Broker { epoch: BrokerEpoch(i64::from(id) + 1), fenced: false };
         Image {
             brokers: (0..replicas).map(broker).collect(),
             isr: (0..replicas).map(BrokerId).collect(),
             elr: Vec::new(),
             unverified: Vec::new(),
-            verifies,
             leader: Some(BrokerId(0)),
             epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
@@ -70,11 +68,7 @@ impl Image {
             slow: false,
         };
         let brokers = self.replicas().into_iter().zip(self.brokers.iter().map(peer));
-        View {
-            own_epoch: Some(own_epoch),
-            brokers: brokers.collect(),
-            verifies_replicas: self.verifies,
-        }
+        View { own_epoch: Some(own_epoch), brokers: brokers.collect() }
     }
 
     pub(super) fn assignment(&self, me: BrokerId) -> Assignment {
@@ -194,7 +188,7 @@ impl Image {
         }
     }
 
-    /// REPL-13 under fsync: the places are kept, the leadership gets a new epoch. REPL-14: an
+    /// REPL-13 under fsync: the replica stays eligible, but is fenced and unverified. REPL-14: an
     /// empty disk keeps no place.
     pub(super) fn register(
         &mut self,
@@ -210,16 +204,13 @@ impl Image {
             self.partition_epoch = self.partition_epoch.next();
             return self.elect();
         }
-        if self.verifies {
-            if !Planted::RestartTrusted.is_here() {
-                self.unverified.push(id);
-            }
-            return self.fence(id);
+        if lapse == Some(Lapse::SameEpochAfterRestart) {
+            return;
         }
-        if self.leader == Some(id) && lapse != Some(Lapse::SameEpochAfterRestart) {
-            self.epoch = self.epoch.next();
-            self.partition_epoch = self.partition_epoch.next();
+        if !Planted::RestartTrusted.is_here() {
+            self.unverified.push(id);
         }
+        self.fence(id);
     }
 
     /// A replica is damaged: it leaves ISR and ELR, and a new leadership begins, where another

@@ -24,8 +24,6 @@ pub(super) struct Setup {
     pub(super) sleeps: bool,
     /// Whether leaders upload, and replicas trim their logs.
     pub(super) tiers: bool,
-    /// Whether the controller marks restarted replicas as unverified, and grants claims.
-    pub(super) verifies: bool,
     /// Whether one node may start with an older or shorter log.
     pub(super) has_wrong_node: bool,
 }
@@ -42,7 +40,6 @@ impl Setup {
             damages: false,
             sleeps: false,
             tiers: false,
-            verifies: true,
             has_wrong_node: false,
         }
     }
@@ -53,14 +50,9 @@ impl Setup {
         Setup { has_wrong_node: true, wipes: false, crash_share: 4, ..base }
     }
 
-    /// A cluster whose level of `millrace.records.version` is too low to verify replicas.
-    pub(super) fn unverifying(self) -> Setup {
-        Setup { verifies: false, ..self }
-    }
-
     /// The same setup with no rule left out.
     pub(super) fn repaired(self) -> Setup {
-        Setup { planted: None, lapse: None, verifies: self.verifies || self.has_wrong_node, ..self }
+        Setup { planted: None, lapse: None, ..self }
     }
 }
 

@@ -80,7 +80,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(setup: Setup, seed: u64) -> World {
-        let image = Image::first(setup.replicas, setup.min_isr, setup.verifies);
+        let image = Image::first(setup.replicas, setup.min_isr);
         let node = |id: usize| Node {
             core: None,
             is_dormant: false,
@@ -144,7 +144,7 @@ impl World {
         if self.setup.has_wrong_node && self.below(40) == 0 {
             self.take_snapshot();
         }
-        if self.setup.verifies && self.below(20) == 0 {
+        if self.below(20) == 0 {
             return self.act(Action::Unfence, id);
         }
         if self.setup.tiers && self.below(8) == 0 {

@@ -2,7 +2,6 @@
 
 use millrace_coordinator::group::append_error_code;
 use millrace_coordinator::txn::{AddPartitions, Added, Change, Producer, Request, Response};
-use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_coordinator_runtime::{
     Conditions, CoordinatorKind, ProducerConnection, TransactionalIds,
 };
@@ -75,7 +74,6 @@ pub async fn add(
     add: AddPartitions,
     connection: Option<ProducerConnection>,
 ) -> Result<Added, ErrorCode> {
-    check_brokers(image).map_err(|(error, _)| error)?;
     let request = Request::Change(id.into(), Change::AddPartitions(add));
     match ask(context, image, id, request, connection).await? {
         Response::Added(added) => Ok(added),

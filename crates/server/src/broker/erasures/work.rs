@@ -257,7 +257,7 @@ fn is_up_to_date(
     let required = image.erased_up_to(topic).number;
     let is_named = |order: &&Arc<Erasure>| order.topics.iter().any(|named| named.id == topic);
     let is_fulfilled = |order: &Arc<Erasure>| order.completed_at.is_some() && !order.is_cancelled;
-    // Below level 10, only the remembered orders show whether one is complete.
+    // For orders without a number, only the remembered ones show whether one is complete.
     let mut orders = image.erasures().filter(is_named).peekable();
     let has_none = required == 0 && orders.peek().is_some() && !orders.any(is_fulfilled);
     // Each order has waited for this broker's replicas, and has filtered what was cut from them before.
