@@ -1,6 +1,6 @@
 //! Finds the commit that `millrace --version` names.
 //!
-//! It comes from the variable `MILLRACE_COMMIT`, from the note that `cargo package` leaves, or from git.
+//! It comes from the variable `MILLRACE_COMMIT` or from git.
 //! Changes that are not committed go unnamed: looking for them would take a new build every time.
 
 #![allow(clippy::print_stdout, reason = "a build script talks to cargo on standard output")]
@@ -13,7 +13,7 @@ const DIGITS: usize = 10;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=MILLRACE_COMMIT");
-    let commit = given().or_else(packaged).or_else(git::checked_out);
+    let commit = given().or_else(git::checked_out);
     let commit = commit.as_deref().map(|commit| commit.get(..DIGITS).unwrap_or(commit));
     let version = env!("CARGO_PKG_VERSION");
     println!(
@@ -31,9 +31,4 @@ fn given() -> Option<String> {
         return None;
     }
     (!commit.is_empty()).then_some(commit)
-}
-
-fn packaged() -> Option<String> {
-    let note = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    note.split_once("\"sha1\"")?.1.split('"').nth(1).map(str::to_owned)
 }

@@ -174,7 +174,7 @@ fn open(archive: &Path) {
 }
 
 /// Older metadata rises to level 10 by itself. Only the operator finalizes level 11.
-fn expect_oldest_level(cluster: &Cluster, archive: &Path) {
+pub fn expect_oldest_level(cluster: &Cluster, archive: &Path) {
     let features = cluster.tool_output("features describe").expect("the broker answers");
     let records = features.lines().find(|line| line.contains("millrace.records.version"));
     let level = records.and_then(|line| line.split("FinalizedVersionLevel:").nth(1));

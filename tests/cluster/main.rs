@@ -74,3 +74,4 @@ mod topic_deleted_and_made_anew;
 mod topic_for_each_device;
 mod two_fast_leader_changes;
 mod unclean_election_ordered;
+mod unfinalized_cluster_started;

@@ -12,6 +12,7 @@ use millrace_host::network::is_loopback;
 use millrace_host::{Backoff, Capacity, log_group};
 use millrace_model::BrokerId;
 use millrace_server::broker::encryption::check_without_keys;
+use millrace_server::broker::upgrade_gate;
 use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -83,7 +84,7 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     done
 }
 
-async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), Failure> {
+async fn serve(mut config: Config, mut host: Host, args: &StartArgs) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let node = config.node_id;
@@ -93,6 +94,25 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
     let metadata = config.metadata_log_dir.clone();
     let _while_starting = encryption::hold_node(&metadata)?;
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
+    // A script that starts the nodes one after the other must not wait with this one.
+    let mut reports_to_launcher = args.report_to_launcher;
+    let mut report_start = || {
+        if std::mem::take(&mut reports_to_launcher) {
+            daemon::report_start();
+        }
+    };
+    let on_wait = || {
+        systemd::notify("STATUS=waiting for a majority of the controllers to run this version");
+        report_start();
+    };
+    tokio::select! {
+        biased;
+        _ = interrupted.recv() => return Ok(()),
+        _ = terminated.recv() => return Ok(()),
+        passed = upgrade_gate::pass(&config, &mut host, on_wait) => {
+            passed.map_err(|error| Failure::new(error.to_string()))?;
+        }
+    }
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     // A first start has only now made the directory.
@@ -108,9 +128,7 @@ async fn serve(mut config: Config, host: Host, args: &StartArgs) -> Result<(), F
             return Err(failure);
         }
     };
-    if args.report_to_launcher {
-        daemon::report_start();
-    }
+    report_start();
     let failed = tokio::select! {
         biased;
         _ = interrupted.recv() => None,

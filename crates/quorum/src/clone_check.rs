@@ -238,13 +238,6 @@ impl CloneCheck {
     }
 }
 
-/// The runs in which the node with these `directories` has opened its logs, for a command that works without the
-/// node. Waits for the disk.
-pub fn store_runs(disk: &dyn Disk, directories: &[PathBuf]) -> BTreeSet<u64> {
-    let paths = directories.iter().flat_map(|path| [path.clone(), path.join(METADATA_FOLDER)]);
-    paths.flat_map(|path| read(disk, &path).store_starts).collect()
-}
-
 /// The random number of this start of the node; never 0.
 pub(crate) fn present_run(options: &QuorumOptions) -> u64 {
     let incarnation = u128::from_be_bytes(options.channels.identity().incarnation.0.0);
@@ -351,7 +344,6 @@ mod tests {
         let (check, paths) = check_with(root.path(), [&[9, 4], &[9, 7]]);
         assert_eq!(check.add_store_run(&RealDisk, 2, &paths), (2, [2, 4, 7, 9].into()));
         assert_eq!(stored(&paths), [[9, 4, 2], [9, 7, 2]]);
-        assert_eq!(store_runs(&RealDisk, &paths), [2, 4, 7, 9].into());
         check.store(&RealDisk, &[]);
         assert_eq!(stored(&paths), [[9, 4, 7, 2], [9, 4, 7, 2]]);
     }

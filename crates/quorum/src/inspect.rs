@@ -1,12 +1,14 @@
 //! Reads the files of the metadata log without a lock and without changing them, for
-//! `millrace dump-log` and `millrace metadata-shell`. All functions wait for the disk.
+//! `millrace dump-log`, `millrace metadata-shell` and the check before a start. All functions wait for the disk.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
 use millrace_host::{Disk, disk};
-use millrace_metadata::{Batch, Image};
+use millrace_metadata::feature_names::RECORDS;
+use millrace_metadata::{Batch, Image, OLDEST_LEVEL, Record};
 use millrace_model::{BrokerId, ImageVersion, NodeAddress};
 use millrace_rpc::proto::raft;
 use prost::Message;
@@ -14,6 +16,7 @@ use prost::Message;
 use crate::checkpoint;
 use crate::log::segment;
 use crate::options::METADATA_FOLDER;
+use crate::repair;
 use crate::runs::RunsFile;
 use crate::sealing::{Kind, Sealing};
 use crate::types::{Payload, RaftId, Snapshot};
@@ -103,10 +106,7 @@ pub fn replay(disk: &dyn Disk, directory: &Path) -> io::Result<StoredImage> {
     let inner = directory.join(METADATA_FOLDER);
     let directory = if disk.exists(&inner) { &inner } else { directory };
     let sealing = Sealing::of(disk, directory);
-    let files = disk.list(directory)?;
-    let mut firsts =
-        Vec::from_iter(files.iter().filter_map(|file| segment::first_index(&file.name)));
-    firsts.sort_unstable();
+    let firsts = first_indexes(disk, directory)?;
     let mut state = match checkpoint::newest(disk, directory)? {
         Some(checkpoint) => StoredImage::of(checkpoint)?,
         None if firsts.is_empty() => return Err(invalid_data("it holds no metadata of Millrace")),
@@ -125,6 +125,60 @@ pub fn replay(disk: &dyn Disk, directory: &Path) -> io::Result<StoredImage> {
         }
     }
     Ok(state)
+}
+
+/// The first index of each `.entries` file in a folder, in ascending order.
+fn first_indexes(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<u64>> {
+    let files = disk.list(folder)?;
+    let mut firsts =
+        Vec::from_iter(files.iter().filter_map(|file| segment::first_index(&file.name)));
+    firsts.sort_unstable();
+    Ok(firsts)
+}
+
+/// The members of a cluster that is below [`OLDEST_LEVEL`], as one node's metadata has them.
+pub struct UnfinalizedCluster {
+    /// The controllers that vote.
+    pub voters: BTreeMap<BrokerId, NodeAddress>,
+    /// The other nodes.
+    pub observers: BTreeMap<BrokerId, NodeAddress>,
+}
+
+/// `None` if the metadata in a node's metadata directory has reached [`OLDEST_LEVEL`], or holds no cluster yet.
+/// Every start calls this function, so it builds no image.
+///
+/// # Errors
+/// If the directory has no metadata log, or the log cannot be read.
+pub fn unfinalized_cluster(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> io::Result<Option<UnfinalizedCluster>> {
+    let folder = directory.join(METADATA_FOLDER);
+    let mut is_formed = false;
+    let mut shows_level = |records: &[Record]| {
+        is_formed |= !records.is_empty();
+        records.iter().any(|record| match record {
+            Record::FeatureLevel { name, level } => name == RECORDS && *level >= OLDEST_LEVEL,
+            _ => false,
+        })
+    };
+    if let Some(checkpoint) = checkpoint::newest(disk, &folder)?
+        && shows_level(&Image::features_of_snapshot(checkpoint.snapshot).map_err(invalid_data)?)
+    {
+        return Ok(None);
+    }
+    for first in first_indexes(disk, &folder)? {
+        for entry in entries(disk, &segment::path(&folder, first))?.0 {
+            if matches!(entry.content, Content::Batch(batch) if shows_level(&batch.records)) {
+                return Ok(None);
+            }
+        }
+    }
+    let membership = repair::salvage_membership(disk, &folder)?;
+    let is_voter = |node: &BrokerId| membership.voter_ids().any(|voter| voter.node == *node);
+    let members = membership.nodes().map(|(id, place)| (id.node, place.clone()));
+    let (voters, observers) = members.partition(|(node, _)| is_voter(node));
+    Ok(is_formed.then_some(UnfinalizedCluster { voters, observers }))
 }
 
 impl StoredImage {

@@ -86,7 +86,6 @@ use millrace_rpc::{PeerIdentity, Routes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub use self::clone_check::store_runs;
 pub use self::controller_loss::Outage;
 pub use self::controller_session::{BrokerStatus, ControllerSession};
 pub use self::convert::convert;

@@ -25,6 +25,7 @@ mod replaced_copies;
 mod start;
 mod tiers;
 mod token_expiry;
+pub mod upgrade_gate;
 mod watchers;
 
 use std::collections::BTreeMap;

@@ -41,7 +41,7 @@ pub use places::ConnectionQuotas;
 use places::{ConnectionPlace, Places, ReachedLimit};
 
 /// Pause after a failed accept, for instance when the process has too many open files.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// A bound socket whose connections are not accepted yet.
 pub struct BoundListener {

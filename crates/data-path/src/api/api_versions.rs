@@ -91,7 +91,7 @@ fn advertised(key: ApiKey, versions: (i16, i16)) -> ApiVersion {
 
 /// The features that this node supports. Before version 4 clients cannot read a lowest version of
 /// 0, so those features are left out.
-fn supported(version: i16, with_records: bool) -> Vec<SupportedFeatureKey> {
+pub fn supported(version: i16, with_records: bool) -> Vec<SupportedFeatureKey> {
     let listed = FeatureRange::supported().into_iter();
     let listed = listed.filter(|range| version >= 4 || range.min > 0);
     let listed = listed.filter(|range| with_records || range.name != RECORDS);

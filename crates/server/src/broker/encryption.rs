@@ -51,7 +51,9 @@ pub fn check_without_keys(config: &Config, disk: &dyn Disk) -> Result<(), Config
 /// Opens the directories of a node, and gives `host` the keys and the disk that encrypts, if the
 /// settings ask for that. Waits for the disk.
 pub(super) fn open_directories(config: &Config, host: &mut Host) -> Result<Formatted, ConfigError> {
-    host.keys = master_keys(config, host)?;
+    if host.keys.is_none() {
+        host.keys = master_keys(config, host)?;
+    }
     let Some(master) = host.keys.clone() else { return format::open(config, host) };
     let disk = host.disk.clone();
     for path in format::directories(config) {

@@ -62,7 +62,7 @@ pub async fn read_exactly(stream: &mut BoxStream, length: usize) -> io::Result<B
     if bytes.len() < length { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes.into()) }
 }
 
-pub(super) async fn send(stream: &mut BoxStream, bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn send(stream: &mut BoxStream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
