@@ -4,23 +4,23 @@
 //! survive neither, so such a cluster must be stopped as a whole. If the operator upgrades one node while the others
 //! run, that node exits here, and its old binary can start again on the unchanged files.
 //!
-//! A controller without metadata, for example on a new disk, has nothing to convert and does not wait. But it could
-//! be elected and raise the level, so it asks the other controllers once, and also exits if an old one runs.
+//! A node without metadata, for example on a new disk, has nothing to convert and does not wait. But old controllers
+//! would refuse it, or it could be elected and raise the level. So it asks them once, and also exits if an old one runs.
 
 mod greeting;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select_ok};
 use millrace_config::Config;
 use millrace_host::disk::encrypted::EncryptedDisk;
 use millrace_host::{Disk, Host, log_limited};
 use millrace_metadata::OLDEST_LEVEL;
 use millrace_model::{BrokerId, NodeAddress};
 use millrace_quorum::inspect::{self, UnfinalizedCluster};
-use millrace_rpc::{Callee, PeerListener};
 
 use super::{StartError, encryption};
 use crate::listener::login::Security;
@@ -48,7 +48,7 @@ pub async fn pass(
     (stored, host.keys) = reading.await;
     let (cluster, waits) = match stored {
         Stored::Unfinalized(cluster) => (cluster, true),
-        Stored::Unreadable if config.is_controller && names_other_controllers(config) => {
+        Stored::Unreadable if names_other_controllers(config) => {
             let voters = config.quorum_voters.iter().map(|voter| (voter.id, voter.place.clone()));
             (UnfinalizedCluster { voters: voters.collect(), observers: BTreeMap::new() }, false)
         }
@@ -129,13 +129,16 @@ impl<'a> Gate<'a> {
                 return Ok(());
             }
             let node = self.config.node_id;
-            let silent = responses.voters.iter().filter(|(_, release)| release.is_none());
-            let silent = Vec::from_iter(silent.map(|(place, _)| place.to_string())).join(", ");
+            let failures = responses.voters.iter().filter_map(|(place, response)| {
+                Some(format!("{place}: {}", response.as_ref().err()?))
+            });
+            let failures = Vec::from_iter(failures).join("; ");
             log_limited!(
                 info,
                 node,
                 "the files of this node are from an older version, and stay unchanged until a \
-                 majority of the controllers runs this version; start the controllers at [{silent}]"
+                 majority of the controllers runs this version; start the controllers that do \
+                 not respond, or check the connections to them: {failures}"
             );
             on_wait();
             tokio::time::sleep(PAUSE).await;
@@ -143,34 +146,41 @@ impl<'a> Gate<'a> {
     }
 
     async fn ask_all(&self) -> Responses<'_> {
-        let voters = self.voters.iter();
-        let voters = voters.map(|(id, place)| self.ask(Some(*id), place, PeerListener::Controller));
+        let voters = self.voters.iter().map(|(id, place)| self.ask_controller(Some(*id), place));
         let servers = self.config.quorum_bootstrap_servers.iter();
-        let servers = servers.map(|place| self.ask(None, place, PeerListener::Controller));
-        let observers = self.observers.iter();
-        let observers =
-            observers.map(|(id, place)| self.ask(Some(*id), place, PeerListener::Broker));
+        let servers = servers.map(|place| self.ask_controller(None, place));
+        let observers = self.observers.iter().filter(|(id, _)| **id != self.config.node_id);
+        let observers = observers.map(|(_, place)| self.ask_observer(place));
         let (voters, bootstrap_servers, observers) =
             tokio::join!(join_all(voters), join_all(servers), join_all(observers));
         Responses { voters, bootstrap_servers, observers }
     }
 
-    async fn ask<'p>(
+    async fn ask_controller<'p>(
         &self,
-        node: Option<BrokerId>,
+        id: Option<BrokerId>,
         place: &'p NodeAddress,
-        listener: PeerListener,
     ) -> Response<'p> {
-        if node == Some(self.config.node_id) {
-            return (place, Some(Release::New));
+        if id == Some(self.config.node_id) {
+            return (place, Ok(Release::New));
         }
-        let callee = Callee { node, listener, host: &place.host, port: place.port };
-        (place, greeting::ask(self.host, self.security, callee).await.ok())
+        let listener = self.config.controller_listener();
+        let tls_of = self.config.protocol(listener).has_tls().then_some(listener);
+        (place, greeting::ask(self.host, self.security, place, tls_of).await)
+    }
+
+    /// A dedicated controller does not know the protocol of the brokers' listener. So the greeting is tried without
+    /// TLS, and with each of this node's settings for TLS.
+    async fn ask_observer<'p>(&self, place: &'p NodeAddress) -> Response<'p> {
+        let with_tls = self.config.listeners_in_use().filter(|name| self.config.takes_tls(name));
+        let ask = |tls_of| Box::pin(greeting::ask(self.host, self.security, place, tls_of));
+        let attempts = Vec::from_iter(with_tls.map(Some).chain([None]).map(ask));
+        (place, select_ok(attempts).await.map(|(release, _)| release))
     }
 }
 
-/// An address, and what runs there. `None` if nothing has responded.
-type Response<'a> = (&'a NodeAddress, Option<Release>);
+/// An address, and what runs there.
+type Response<'a> = (&'a NodeAddress, io::Result<Release>);
 
 /// One round of questions.
 #[derive(Default)]
@@ -200,10 +210,10 @@ impl<'a> Responses<'a> {
     fn verdict(&self) -> Verdict<'a> {
         let find = |wanted: Release| {
             let mut all = self.voters.iter().chain(&self.bootstrap_servers).chain(&self.observers);
-            all.find(|(_, release)| *release == Some(wanted)).map(|(place, _)| *place)
+            all.find(|(_, release)| release.as_ref().ok() == Some(&wanted)).map(|(place, _)| *place)
         };
         let is_majority = |responses: &[Response<'_>]| {
-            let new = responses.iter().filter(|(_, release)| *release == Some(Release::New));
+            let new = responses.iter().filter(|(_, release)| matches!(release, Ok(Release::New)));
             2 * new.count() > self.voters.len()
         };
         // A node reports only a level that a majority has committed, and the level never falls. So an old node that
@@ -240,7 +250,8 @@ mod tests {
     static PLACE: NodeAddress = NodeAddress { host: String::new(), port: 1 };
 
     fn at_one_place(releases: &[Option<Release>]) -> Vec<Response<'static>> {
-        releases.iter().map(|release| (&PLACE, *release)).collect()
+        let refused = || io::ErrorKind::ConnectionRefused.into();
+        releases.iter().map(|release| (&PLACE, release.ok_or_else(refused))).collect()
     }
 
     fn voters(releases: &[Option<Release>]) -> Responses<'static> {

@@ -11,6 +11,7 @@ use millrace_config::Config;
 use millrace_host::{BoxStream, Host};
 use millrace_metadata::OLDEST_LEVEL;
 use millrace_metadata::feature_names::RECORDS;
+use millrace_model::NodeAddress;
 use millrace_model::limits::SMALL_LOGIN_FRAME_BYTES;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{
@@ -19,7 +20,6 @@ use millrace_protocol::header::{
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
 use millrace_protocol::{Decode, Message, Reader, report};
-use millrace_rpc::Callee;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
@@ -48,17 +48,22 @@ pub(super) enum Release {
     Old,
 }
 
+/// Greets the node at `place`, with the TLS settings of this node's listener `tls_of`, or without TLS.
+///
 /// # Errors
 /// If the node does not respond, or is an old one that has not loaded its metadata yet.
 pub(super) async fn ask(
     host: &Host,
     security: &Security,
-    callee: Callee<'_>,
+    place: &NodeAddress,
+    tls_of: Option<&str>,
 ) -> io::Result<Release> {
-    host.network.look_up(callee.host).await?;
+    host.network.look_up(&place.host).await?;
     let asking = async {
-        let stream = host.network.connect(callee.host, callee.port).await?;
-        let mut stream = security.dialer.without_login(stream, callee).await?;
+        let mut stream = host.network.connect(&place.host, place.port).await?;
+        if let Some(listener) = tls_of {
+            stream = security.tls.connect(listener, stream, &place.host).await?;
+        }
         send(&mut stream, &request()).await?;
         read_frame(&mut stream).await
     };

@@ -100,32 +100,17 @@ impl NodeDialer {
         }
     }
 
-    /// Completes only TLS, which is enough for ApiVersions.
-    pub(crate) async fn without_login(
+    async fn secure(
         &self,
-        stream: BoxStream,
-        callee: Callee<'_>,
-    ) -> io::Result<BoxStream> {
-        self.encrypt(stream, self.listener_of(callee), callee.host).await
-    }
-
-    async fn encrypt(
-        &self,
-        stream: BoxStream,
+        mut stream: BoxStream,
         listener: &str,
         peer: &str,
     ) -> io::Result<BoxStream> {
-        if self.config.protocol(listener).has_tls() {
-            self.tls.connect(listener, stream, peer).await
-        } else {
-            Ok(stream)
-        }
-    }
-
-    async fn secure(&self, stream: BoxStream, listener: &str, peer: &str) -> io::Result<BoxStream> {
         let credential = self.credentials[listener].as_ref();
         let credential = credential.map_err(|why| io::Error::other(why.clone()))?;
-        let mut stream = self.encrypt(stream, listener, peer).await?;
+        if self.config.protocol(listener).has_tls() {
+            stream = self.tls.connect(listener, stream, peer).await?;
+        }
         if let Some(credential) = credential {
             credential.log_in(&self.host, &mut stream, peer).await?;
         }
