@@ -67,7 +67,7 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let old = old_version();
     let mut options = Options::three()
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("allow.everyone.if.no.acl.found", "true");
+        .with("super.users", "User:ANONYMOUS");
     options.system = old.clone();
     let count = std::env::var("MILLRACE_UPGRADE_TOPICS").ok();
     // With many topics, an older version misses the heartbeats of a short session.
