@@ -21,6 +21,7 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 use millrace_command_support::failure::Failure;
+use tokio::net::TcpSocket;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::claim::Claim;
@@ -118,9 +119,8 @@ async fn serve(
     supervisor: &mut Supervisor,
 ) -> Result<(), Failure> {
     supervisor::stop_leftovers(&cluster.directory).await;
-    for port in cluster.ids().flat_map(|id| properties::ports(cluster, id)) {
-        check_port(port)?;
-    }
+    let ports = cluster.ids().flat_map(|id| properties::ports(cluster, id));
+    let _reserved: Vec<Option<TcpSocket>> = ports.map(reserve_port).collect::<Result<_, _>>()?;
     if args.fresh {
         claim.remove_data()?;
     }
@@ -175,9 +175,26 @@ impl DevArgs {
 }
 
 fn check_port(port: u16) -> Result<(), Failure> {
-    TcpListener::bind(("127.0.0.1", port)).map(drop).map_err(|error| {
-        Failure::new(format!("port {port} cannot be used: {error}; choose others with --port"))
-    })
+    TcpListener::bind(("127.0.0.1", port)).map(drop).map_err(|error| unusable(port, &error))
+}
+
+/// Checks a broker's port, and keeps the system from choosing it for another socket while the result lives.
+///
+/// With `--port 15000`, for example, the port for health is 35000. Linux picks ports of that range for outgoing
+/// connections, so one broker could take the port of another broker that is about to start or restart. Linux never picks
+/// a port that a socket is bound to, and still lets the broker listen there. Other systems would refuse the broker.
+fn reserve_port(port: u16) -> Result<Option<TcpSocket>, Failure> {
+    check_port(port)?;
+    let reserve = || {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(([127, 0, 0, 1], port).into()).map(|()| socket)
+    };
+    cfg!(target_os = "linux").then(reserve).transpose().map_err(|error| unusable(port, &error))
+}
+
+fn unusable(port: u16, error: &std::io::Error) -> Failure {
+    Failure::new(format!("port {port} cannot be used: {error}; choose others with --port"))
 }
 
 /// The id of the cluster in its folder. A cluster that exists there must have as many brokers.
@@ -197,4 +214,19 @@ fn cluster_id(cluster: &Cluster) -> Result<String, Failure> {
     let id = millrace_client::this_host().random.uuid().to_string();
     std::fs::write(&file, format!("{id} {nodes}\n")).map_err(|error| at(&file, &error))?;
     Ok(id)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reserved_port_is_left_to_a_listener() {
+        let port = millrace_testkit::ports::free();
+        let _reserved = reserve_port(port).unwrap();
+        let outgoing = TcpSocket::new_v4().unwrap();
+        assert!(outgoing.bind(([127, 0, 0, 1], port).into()).is_err());
+        let _broker = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(reserve_port(port).is_err());
+    }
 }
