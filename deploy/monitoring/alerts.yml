@@ -132,7 +132,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'A disk of {{ $labels.instance }} syncs slowly, so leadership has moved to other brokers.'
-          action: 'Check the disk; millrace_log_sync_seconds shows which one.'
+          action: 'Check the disk; millrace_log_sync_seconds shows which one. `millrace doctor` compares it with the disks of the other brokers.'
+      - alert: MillraceNetworkSlow
+        expr: millrace_slowness_seconds{part="network"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Round trips to {{ $labels.instance }} take {{ $value }} s, so leadership has moved to other brokers.'
+          action: 'Check the network of that broker. If the longer round trip is intended, restart the broker.'
+      - alert: MillraceFollowerHangs
+        expr: max by (cluster, follower) (increase(millrace_follower_hangs_total[30m])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: 'Broker {{ $labels.follower }} keeps pausing, so it stays out of the ISRs for longer each time.'
+          action: 'Check its machine for swapping, CPU limits and packet loss.'
       - alert: MillraceDiskFailed
         expr: millrace_log_directory_offline > 0
         labels: {severity: critical}

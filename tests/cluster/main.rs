@@ -51,6 +51,7 @@ mod moved_to_tls;
 mod node_secret_brought_in;
 mod nodes_log_in;
 mod older_metadata_of_the_only_controller;
+mod one_disk_is_slow;
 mod one_wrong_node;
 mod operator_errs_on_one_node;
 mod partitions_reassigned;

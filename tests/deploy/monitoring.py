@@ -42,6 +42,8 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "DiskFilling": [("log_directory_free_bytes", "20", "10"), ("log_directory_size_bytes", "100", "100")],
     "DiskFull": [("log_directories_full", "0", "1")],
     "DiskSlow": [("log_directories_slow", "0", "1")],
+    "NetworkSlow": [('slowness_seconds{part="network"}', "0", "0.05"), ('slowness_seconds{part="disk"}', "0.05", "0")],
+    "FollowerHangs": [('follower_hangs_total{follower="2"}', "9", "0+1")],
     "DiskFailed": [("log_directory_offline", "0", "1")],
     "ReplicasDamaged": [("damaged_replicas", "0", "1")],
     "CompactionStopped": [("uncleanable_replicas", "0", "1")],

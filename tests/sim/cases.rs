@@ -27,6 +27,7 @@ const FURTHER_CASES: &[Case] = &[
     ("controller_receives_nothing", controller_receives_nothing),
     ("disk_is_slow", disk_is_slow),
     ("all_disks_are_slow", || alone(UNMOVED, STEADY, "--all-disks-slow")),
+    ("one_broker_is_sick", || alone(UNMOVED, STEADY, "--sick-broker")),
     ("brokers_are_far_apart", || alone(UNMOVED, STEADY, "--distant")),
     ("one_broker_is_paused", || alone(UNMOVED, STEADY, "--one-paused")),
     ("all_brokers_are_paused", || alone(UNMOVED, STEADY, "--all-paused")),

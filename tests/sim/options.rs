@@ -58,7 +58,8 @@ sim [NAME]                      the cases of which the names contain NAME
 sim --seed N [--aloud]          one seed; --faults K leaves out all faults after the first K,
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow; likewise
-                                --all-disks-slow, --distant, --one-paused, --all-paused and --takeovers
+                                --all-disks-slow, --sick-broker, --distant, --one-paused, --all-paused
+                                and --takeovers
 sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
@@ -169,6 +170,7 @@ fn only_fault(option: &str) -> Option<Alone> {
         "--deaf-controller" => Some(Alone::DeafController),
         "--slow-disk" => Some(Alone::SlowDisk),
         "--all-disks-slow" => Some(Alone::AllDisksSlow),
+        "--sick-broker" => Some(Alone::SickBroker),
         "--distant" => Some(Alone::Distant),
         "--one-paused" => Some(Alone::OnePaused),
         "--all-paused" => Some(Alone::AllPaused),

@@ -3,6 +3,7 @@
 pub mod budgets;
 pub mod fetch_sessions;
 pub(crate) mod image_cache;
+pub mod slow_state;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -63,6 +63,11 @@ impl Broker {
         !self.fenced && !self.shutting_down
     }
 
+    /// Whether one of the broker's directories is recorded as slow. A slow network makes all of them slow.
+    pub fn is_slow(&self) -> bool {
+        !self.degraded.slow_sync.is_empty()
+    }
+
     /// Whether a replica recorded in `directory` can be served; a replica whose directory the
     /// broker has yet to choose can.
     pub fn has_online(&self, directory: DirectoryId) -> bool {
@@ -110,8 +115,8 @@ impl Broker {
 pub struct DegradedDirectories {
     /// The directories that are low on space. They take no records from producers.
     pub low_space: Vec<DirectoryId>,
-    /// The directories that are slow to sync. Their replicas also leave the ISR if enough other
-    /// members remain.
+    /// The directories that are slow to sync, or all directories if the broker's network is slow. Their
+    /// replicas also leave the ISR if enough other members remain.
     pub slow_sync: Vec<DirectoryId>,
 }
 

@@ -49,6 +49,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionId};
 
 use change::Change;
 
+pub use crate::heartbeat::Heartbeat;
 pub use acls::{create_acls, delete_acls};
 pub use alter_partitions::{IsrChange, IsrMember, IsrRequest, PartitionState, alter_partitions};
 pub use attach::StoredTopic;
@@ -66,7 +67,7 @@ pub use epoch_jump::jump_epochs;
 pub use erasures::{cancel_erasure, order_erasure, report_erasure};
 pub use features::{FeatureUpdate, UpgradeKind, update_features};
 pub use fence::{doubt_all_replicas, fence};
-pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
+pub use heartbeat::{HeartbeatReply, heartbeat};
 pub use producer_ids::allocate_producer_ids;
 pub use quotas::{QuotaChange, alter_quotas};
 pub use reassign::{Reassignment, reassign};

@@ -10,6 +10,7 @@ mod lost_majority;
 mod rows;
 mod security;
 mod settings;
+mod sick_replicas;
 mod snapshot;
 mod states;
 mod tiers;

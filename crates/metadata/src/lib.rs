@@ -20,6 +20,7 @@ pub mod decide;
 mod doubts;
 mod erasure;
 mod feature;
+mod heartbeat;
 mod image;
 mod partition;
 mod quota;

@@ -3,14 +3,17 @@
 //! A broker's state follows from its [`Contact`]. All times are on the controller's active clock, which
 //! stands still while the process is paused.
 
+mod slow_brokers;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::limits::SLOW_REPORT_DELAY;
 use millrace_model::liveness::{Contact, QuorumTimes, session_timeout};
-use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion};
 
+use self::slow_brokers::Health;
+use crate::heartbeat::Heartbeat;
 use crate::image::Image;
 
 /// A broker gets its leaderships back this long after its directories became healthy. The delay keeps
@@ -27,22 +30,14 @@ pub(crate) struct BrokerSession {
     /// The version of the image that the broker has applied.
     image_version: ImageVersion,
     /// The broker's heartbeat interval; zero until its first heartbeat.
-    pub(crate) interval: Duration,
-    /// The directories that the broker last reported as slow, and since when it reports these.
-    slow_report: Option<(Vec<DirectoryId>, Duration)>,
+    interval: Duration,
+    health: Health,
+    /// When the broker first asked for a controlled shutdown.
+    pub(crate) stops_since: Option<Duration>,
     /// In controlled shutdown: the first version of the image in which the broker leads nothing.
     pub(crate) handed_over: Option<ImageVersion>,
     /// When a degraded directory became healthy, until the broker has its leaderships back.
     pub(crate) healthy_since: Option<Duration>,
-}
-
-impl BrokerSession {
-    /// A heartbeat names these directories as slow.
-    pub(crate) fn note_slow(&mut self, directories: &[DirectoryId], now: Duration) {
-        if self.slow_report.as_ref().is_none_or(|(known, _)| known != directories) {
-            self.slow_report = Some((directories.to_vec(), now));
-        }
-    }
 }
 
 /// The sessions of all brokers.
@@ -119,6 +114,17 @@ impl Sessions {
         session.image_version = session.image_version.max(at);
     }
 
+    /// Renews the session of a registered broker, and notes what its heartbeat reports.
+    pub(crate) fn note_heartbeat(&mut self, image: &Image, beat: &Heartbeat, now: Duration) {
+        self.confirm(beat.id, beat.epoch, beat.image_version, now);
+        let session = self.of(beat.id, beat.epoch, now);
+        session.interval = beat.interval;
+        if beat.wants_shutdown {
+            session.stops_since.get_or_insert(now);
+        }
+        self.note_health(image, beat, now);
+    }
+
     /// The broker has opened a stream. That does not extend its session, since it does not prove that
     /// the broker receives anything. A heartbeat does: it is sent only after a reply.
     pub fn stream_began(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) {
@@ -185,31 +191,6 @@ impl Sessions {
         counts && now >= self.grace_until && contact.is_dead(timeout, now)
     }
 
-    /// The reports of slow directories that `image` lacks. There are none until one of them is
-    /// [`SLOW_REPORT_DELAY`] old; then all are due together.
-    pub(crate) fn due_slow_reports(
-        &self,
-        image: &Image,
-        now: Duration,
-    ) -> Vec<(BrokerId, Vec<DirectoryId>)> {
-        let mut reports = Vec::new();
-        let mut is_due = false;
-        for (id, session) in &self.brokers {
-            let broker = image.broker(*id).filter(|broker| broker.epoch == session.epoch);
-            let Some((broker, (reported, since))) = broker.zip(session.slow_report.as_ref()) else {
-                continue;
-            };
-            let differs = |directory| {
-                reported.contains(directory) != broker.degraded.slow_sync.contains(directory)
-            };
-            if broker.directories.iter().any(differs) {
-                reports.push((*id, reported.clone()));
-                is_due |= now >= *since + SLOW_REPORT_DELAY;
-            }
-        }
-        if is_due { reports } else { Vec::new() }
-    }
-
     /// The brokers that are due to get their leaderships back.
     pub fn healthy_again(&self, now: Duration) -> Vec<BrokerId> {
         let is_due = |since| LEADER_RETURN.contains(&now.saturating_sub(since));
@@ -262,7 +243,8 @@ impl Sessions {
             streams: 0,
             image_version: ImageVersion::default(),
             interval: Duration::ZERO,
-            slow_report: None,
+            health: Health::default(),
+            stops_since: None,
             handed_over: None,
             healthy_since: None,
         })

@@ -23,6 +23,7 @@ pub mod release;
 mod safety_setting;
 mod schema_checks;
 mod secret;
+pub mod sickness;
 mod situation;
 mod sorted;
 pub mod special_timestamps;

@@ -349,11 +349,6 @@ pub const SLOW_REPORT_DELAY: std::time::Duration = std::time::Duration::from_mil
 /// A slow directory is healthy again after this long without a slow group commit.
 pub const HEALTHY_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// A replica on a slow disk leaves the ISR if at least this many healthy members remain, and at
-/// least `min.insync.replicas`. The leader asks for the change and the controller decides by the
-/// same number.
-pub const MIN_HEALTHY_ISR: usize = 2;
-
 /// Topics for which one connection remembers that it may read or write. Further topics are checked
 /// against the ACLs on each request.
 pub const MAX_PERMITTED_TOPICS: usize = 1_024;

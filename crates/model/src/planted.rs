@@ -55,6 +55,10 @@ planted! {
     LeaderNotCounted,
     /// A member counts as removed from the ISR when its removal is asked for.
     RemovalNotConfirmed,
+    /// The high watermark does not wait for a member of the ISR that hangs.
+    HungNotCounted,
+    /// A follower that hangs leaves the ISR however few members remain.
+    LastFollowerSpared,
     /// A follower joins the ISR before it has what is committed.
     JoinsBehind,
     /// Whether a replica is fenced or was restarted does not matter when it joins the ISR.

@@ -32,6 +32,9 @@ const LOSSES_TAG: u32 = 10_055;
 /// The tag of the [`OpenErasureReport`]s beside a [`NodeReport`]. Only a node that knows an open erasure sends it.
 const ERASURES_TAG: u32 = 10_060;
 
+/// The tag of the [`SlownessReport`] beside a [`NodeReport`]. Only a broker that is slow by comparison sends it.
+const SLOWNESS_TAG: u32 = 10_065;
+
 /// The tag of the [`BudgetReport`]s beside a [`NodeReport`]. Older brokers do not send it.
 const BUDGETS_TAG: u32 = 10_070;
 
@@ -101,6 +104,18 @@ reports! {
         id: String,
         /// When it was ordered, in milliseconds since 1970.
         ordered_ms: i64,
+    }
+
+    /// The controller's evidence that the answering broker is slow.
+    SlownessReport {
+        /// Whether the broker's network is slow. Otherwise a disk is.
+        is_network: bool,
+        /// The microseconds of a round trip or a sync.
+        time_us: u32,
+        /// The link's earlier round trip, or the median sync of the other brokers.
+        usual_us: u32,
+        /// Whether the broker is quick again, and waits for the end of its healthy period.
+        has_recovered: bool,
     }
 
     /// A budget of a node.
@@ -391,6 +406,11 @@ pub fn add_erasures(fields: &mut TaggedFields, open: Vec<OpenErasureReport>) {
     }
 }
 
+/// Adds the evidence of a slow broker to the tagged fields that hold a [`NodeReport`].
+pub fn add_slowness(fields: &mut TaggedFields, slowness: &SlownessReport) {
+    push(fields, SLOWNESS_TAG, slowness);
+}
+
 /// Adds the budgets to the tagged fields that hold a [`NodeReport`]. They come last.
 pub fn add_budgets(fields: &mut TaggedFields, budgets: Vec<BudgetReport>) {
     push(fields, BUDGETS_TAG, &budgets);
@@ -436,6 +456,11 @@ pub fn read_losses(fields: &TaggedFields) -> Vec<LossReport> {
 /// The open erasures in the tagged fields of a response; none if the report is missing.
 pub fn read_erasures(fields: &TaggedFields) -> Vec<OpenErasureReport> {
     read_tag(fields, ERASURES_TAG).unwrap_or_default()
+}
+
+/// The evidence of a slow broker in the tagged fields of a response, if there is any.
+pub fn read_slowness(fields: &TaggedFields) -> Option<SlownessReport> {
+    read_tag(fields, SLOWNESS_TAG)
 }
 
 /// The budgets in the tagged fields of a response; none if the report is missing.

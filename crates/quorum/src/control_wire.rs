@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use millrace_metadata::decide::{
-    HeartbeatReply, IsrChange, IsrMember, IsrRequest, LogList, LogsByDirectory, PartitionState,
-    Registration,
+    IsrChange, IsrMember, IsrRequest, LogList, LogsByDirectory, PartitionState, Registration,
 };
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, Recovery, Refusal};
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ErrorCode, ImageVersion, Incarnation, LeaderEpoch,
-    PartitionEpoch, PartitionId, TopicId, Uuid,
+    BrokerEpoch, BrokerId, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, PartitionEpoch,
+    PartitionId, TopicId, Uuid,
 };
 use millrace_rpc::proto::control as wire;
 use millrace_rpc::proto::control::isr_outcome::Outcome;
@@ -163,16 +162,6 @@ fn decode_logs(listed: wire::LogList) -> Result<LogsByDirectory, Malformed> {
 
 pub(crate) fn decode_directories(directories: &[Bytes]) -> Result<Vec<DirectoryId>, Malformed> {
     directories.iter().map(|id| decode_uuid(id).map(DirectoryId)).collect()
-}
-
-pub(crate) fn encode_state(
-    reply: HeartbeatReply,
-    version: ImageVersion,
-    second_clock_ms: Option<i64>,
-) -> wire::BrokerState {
-    let HeartbeatReply { fenced, should_stop, shutting_down, caught_up } = reply;
-    let version = version.0;
-    wire::BrokerState { version, fenced, should_stop, shutting_down, caught_up, second_clock_ms }
 }
 
 pub(crate) fn encode_isr_request(request: &IsrRequest) -> wire::AlterPartitionsRequest {

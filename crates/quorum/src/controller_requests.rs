@@ -25,6 +25,7 @@ use crate::controller::Priority;
 use crate::describe::{self, QuorumDescription};
 use crate::error::{ControllerRequestError, ForwardError};
 use crate::options::Forwarded;
+use crate::quorum_status::QuorumStatus;
 use crate::wire::Malformed;
 use crate::{Quorum, QuorumInner};
 
@@ -281,7 +282,22 @@ impl QuorumInner {
             if self.is_active() {
                 return self.answer(request.clone(), self.identity()).await;
             }
-            Ok(request.clone().send(&mut self.controller_client().await?).await?.into_inner())
+            let sending = async {
+                Ok(request.clone().send(&mut self.controller_client().await?).await?.into_inner())
+            };
+            // A controller that hangs never responds, so its successor is asked as soon as there is one.
+            let mut status = self.member.status.clone();
+            let asked = status.borrow().leader;
+            let replaced = async move {
+                let has_successor =
+                    |now: &QuorumStatus| now.leader.is_some() && now.leader != asked;
+                status.wait_for(has_successor).await.map(drop)
+            };
+            tokio::select! {
+                biased;
+                reply = sending => reply,
+                Ok(()) = replaced => Err(no_controller()),
+            }
         };
         let deadline = self.member.host.clock.now() + REQUEST_TIMEOUT;
         let mut reply = self

@@ -11,6 +11,7 @@ use futures::stream::{StreamExt, poll_fn};
 use millrace_metadata::decide::{LogList, LogsByDirectory, Registration};
 use millrace_metadata::{DegradedDirectories, Refusal};
 use millrace_model::liveness::Timeouts;
+use millrace_model::sickness::{HealthVerdict, Measurements};
 use millrace_model::{BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, Planted};
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::control_client::ControlClient;
@@ -22,6 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::control_wire::{self, encode_uuid};
+use crate::health_wire;
 use crate::liveness::longest_heartbeat_gap;
 use crate::member::Member;
 use crate::session_server::{self, Messages, STREAM_DEPTH};
@@ -48,12 +50,27 @@ pub struct BrokerStatus {
     pub refused: Option<Refusal>,
 }
 
+/// What the controller last said about this broker's speed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BrokerHealth {
+    /// The controller's verdict.
+    pub verdict: HealthVerdict,
+    /// The number of hand-overs that the controller has asked for. A confirmation counts only for the latest one.
+    pub request: u64,
+}
+
+/// Gives what a heartbeat reports about the broker's speed; `None` if the broker does not isolate sick brokers.
+pub type Measure = Box<dyn Fn() -> Option<Measurements> + Send + Sync>;
+
 /// A broker's session; ends when it is dropped.
 pub struct ControllerSession {
     member: Member,
     state: watch::Receiver<BrokerStatus>,
     /// The next heartbeat, but for the version of the image.
     heartbeat: watch::Sender<Heartbeat>,
+    health: watch::Receiver<BrokerHealth>,
+    /// The latest request for a hand-over that the broker is prepared for.
+    prepared_for: watch::Sender<u64>,
     _ends_task: oneshot::Sender<()>,
 }
 
@@ -69,6 +86,7 @@ impl Quorum {
         registration: Registration,
         reconciled: watch::Receiver<Option<ImageVersion>>,
         list_logs: Box<dyn Fn() -> LogsByDirectory + Send + Sync>,
+        measure: Measure,
     ) -> ControllerSession {
         let inner = self.0.clone();
         let member = self.0.member.clone();
@@ -77,6 +95,8 @@ impl Quorum {
         let interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         let (heartbeat, next) = watch::channel(Heartbeat { interval_ms, ..Heartbeat::default() });
         let (status, state) = watch::channel(BrokerStatus { fenced: true, ..Default::default() });
+        let (verdicts, health) = watch::channel(BrokerHealth::default());
+        let (prepared_for, confirmations) = watch::channel(0);
         let (_ends_task, dropped) = oneshot::channel();
         let began = member.host.clock.now();
         let task = SessionTask {
@@ -84,7 +104,10 @@ impl Quorum {
             reconciled,
             registration,
             list_logs,
+            measure,
             heartbeat: next,
+            health: verdicts,
+            prepared_for: confirmations,
             status,
             began,
         };
@@ -95,7 +118,7 @@ impl Quorum {
                 () = task.run() => {}
             }
         });
-        ControllerSession { member, state, heartbeat, _ends_task }
+        ControllerSession { member, state, heartbeat, health, prepared_for, _ends_task }
     }
 }
 
@@ -108,6 +131,16 @@ impl ControllerSession {
     /// This broker's state, reply after reply.
     pub fn state(&self) -> watch::Receiver<BrokerStatus> {
         self.state.clone()
+    }
+
+    /// What the controller says about this broker's speed, reply after reply.
+    pub fn health(&self) -> watch::Receiver<BrokerHealth> {
+        self.health.clone()
+    }
+
+    /// Tells the controller that the leaderships may move without a loss (REPL-37). `request` is that of [`BrokerHealth`].
+    pub fn confirm_hand_over(&self, request: u64) {
+        self.prepared_for.send_replace(request);
     }
 
     /// When the controller last answered; at first, when the session started.
@@ -226,7 +259,10 @@ struct SessionTask {
     reconciled: watch::Receiver<Option<ImageVersion>>,
     registration: Registration,
     list_logs: Box<dyn Fn() -> LogsByDirectory + Send + Sync>,
+    measure: Measure,
     heartbeat: watch::Receiver<Heartbeat>,
+    health: watch::Sender<BrokerHealth>,
+    prepared_for: watch::Receiver<u64>,
     status: watch::Sender<BrokerStatus>,
     began: Instant,
 }
@@ -311,6 +347,7 @@ impl SessionTask {
                     liveness.set_controller_reachable(majority_age < timeouts.dead_after / 2);
                 }
                 Ok(()) = self.heartbeat.changed() => timer.send_early(Duration::ZERO),
+                Ok(()) = self.prepared_for.changed() => timer.send_early(Duration::ZERO),
                 Ok(()) = self.reconciled.changed() => {
                     self.note_reconciled();
                     timer.send_early(MIN_HEARTBEAT_INTERVAL);
@@ -325,9 +362,7 @@ impl SessionTask {
                 }
             }
             if is_due {
-                let version = self.reconciled.borrow_and_update().unwrap_or_default().get();
-                let mut heartbeat = self.heartbeat.borrow_and_update().clone();
-                (heartbeat.version, heartbeat.wall_clock_ms) = (version, clock.wall().get());
+                let heartbeat = self.next_heartbeat();
                 sent_at = clock.now();
                 timer.note_sent(sent_at);
                 if heartbeat.wants_shutdown {
@@ -335,6 +370,20 @@ impl SessionTask {
                 }
                 up.send(Up::Heartbeat(heartbeat)).await.map_err(|_| ended())?;
             }
+        }
+    }
+
+    fn next_heartbeat(&mut self) -> Heartbeat {
+        let BrokerHealth { verdict, request } = *self.health.borrow();
+        let is_prepared = verdict.hands_over && *self.prepared_for.borrow_and_update() == request;
+        let reported = self.heartbeat.borrow_and_update().clone();
+        let version = self.reconciled.borrow_and_update().unwrap_or_default().get();
+        Heartbeat {
+            version,
+            wall_clock_ms: self.inner.member.host.clock.wall().get(),
+            measurements: (self.measure)().as_ref().map(health_wire::encode_measurements),
+            is_unprepared: !is_prepared,
+            ..reported
         }
     }
 
@@ -364,6 +413,11 @@ impl SessionTask {
                     status.fenced = state.fenced;
                     status.should_stop |= state.should_stop;
                     *status != before
+                });
+                let verdict = health_wire::decode_verdict(&state);
+                self.health.send_if_modified(|health| {
+                    health.request += u64::from(verdict.hands_over && !health.verdict.hands_over);
+                    std::mem::replace(&mut health.verdict, verdict) != verdict
                 });
                 Ok(ImageVersion(state.version))
             }

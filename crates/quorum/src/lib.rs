@@ -40,6 +40,7 @@ mod erasure_reports;
 mod error;
 mod formation;
 mod former_majority;
+mod health_wire;
 mod hello;
 pub mod inspect;
 mod liveness;
@@ -87,7 +88,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::controller_loss::Outage;
-pub use self::controller_session::{BrokerStatus, ControllerSession};
+pub use self::controller_session::{BrokerHealth, BrokerStatus, ControllerSession, Measure};
 pub use self::convert::convert;
 pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::control_wire::{self, decode_directories};
 use crate::controller::{ControllerEvent, ControllerHandle, SessionRequest};
+use crate::health_wire::{decode_measurements, encode_state};
 use crate::hello::{self, Hello};
 use crate::liveness::{longest_heartbeat_gap, may_have_timed_out};
 use crate::member::Member;
@@ -114,6 +115,8 @@ impl SessionStream {
                     low_space: decode_directories(&beat.short_directories)?,
                     slow_sync: decode_directories(&beat.slow_directories)?,
                 },
+                measurements: beat.measurements.as_ref().map(decode_measurements).transpose()?,
+                is_unprepared: beat.is_unprepared,
             };
             interval = beat.interval;
             let (sender, answer) = oneshot::channel();
@@ -122,7 +125,7 @@ impl SessionStream {
             let Member { peers, images, .. } = &self.member;
             let second_clock =
                 clocks::encode(peers.clocks.second_time(self.broker.node, &images.borrow()));
-            match reply.map(|reply| control_wire::encode_state(reply, version, second_clock)) {
+            match reply.map(|reply| encode_state(reply, version, second_clock)) {
                 Ok(state) => self.reply(Down::State(state)).await,
                 Err(refusal) => return self.refuse(&refusal).await,
             }

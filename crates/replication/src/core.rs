@@ -7,6 +7,8 @@
 //!
 //! - `leader`: taking over, sending, counting acknowledgements
 //! - `isr`: the high watermark and the ISR
+//! - `sick_followers`: which followers outside the ISR a leader waits for, and which members it gives up
+//! - `follower_health`: which follower brokers hang or fall behind, over all partitions
 //! - `follower`: joining, appending, acknowledging
 //! - `repair`: damaged logs
 //! - `verify`: leaders that may be wrong, and followers that take over from them
@@ -18,6 +20,7 @@
 mod dormancy;
 mod effect;
 mod follower;
+mod follower_health;
 mod inherited;
 mod isr;
 mod leader;
@@ -27,6 +30,7 @@ mod model;
 mod outdated;
 mod progress;
 mod repair;
+mod sick_followers;
 mod snapshot;
 mod tiers;
 mod verify;
@@ -43,6 +47,7 @@ use millrace_model::{
 pub use dormancy::{CarriedOver, Comparison, DormantLog, FollowerRow, PendingAdditions};
 pub use effect::{Claim, Effects, IsrChange, Job};
 use follower::{Follower, Stage};
+pub use follower_health::{Activity, Condition, FollowerBrokers, Survey};
 use inherited::Evidence;
 use leader::Leader;
 pub use leader::Outgoing;
@@ -116,7 +121,7 @@ pub trait LogView {
 }
 
 /// A broker as the image shows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerView {
     /// The broker epoch.
     pub epoch: BrokerEpoch,
@@ -124,8 +129,10 @@ pub struct PeerView {
     pub fenced: bool,
     /// Whether the broker is in a controlled shutdown.
     pub shutting_down: bool,
-    /// Whether one of its disks is slow. It joins an ISR only if that has too few members.
+    /// Whether one of its disks or its network is slow. It joins only an ISR that needs it.
     pub slow: bool,
+    /// Brokers with the same number are in the same rack.
+    pub rack: usize,
 }
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
@@ -135,6 +142,8 @@ pub struct View {
     pub own_epoch: Option<BrokerEpoch>,
     /// All brokers of the image.
     pub brokers: BTreeMap<BrokerId, PeerView>,
+    /// Whether leaders give up followers that hang, and keep sick followers close (REPL-35 and REPL-39).
+    pub isolates_sick_brokers: bool,
 }
 
 impl View {
@@ -176,6 +185,10 @@ pub struct Leadership {
     pub replicas: Vec<BrokerId>,
     /// The committed ISR.
     pub isr: Vec<BrokerId>,
+    /// The replicas that a reassignment adds.
+    pub adding: Vec<BrokerId>,
+    /// The replicas that a reassignment removes.
+    pub removing: Vec<BrokerId>,
     /// Eligible leader replicas outside the ISR.
     pub elr: Vec<BrokerId>,
     /// `min.insync.replicas` as the controller resolved it.

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::core::Activity;
 use crate::core::message::{MessageToFollower, StreamId};
 use crate::leader_connection::keep_alive_due;
 use crate::replica::{NextMessage, Replica, StreamKind};
@@ -49,6 +50,8 @@ pub(crate) struct FollowerStream {
     needs_catch_up: AtomicBool,
     began: Instant,
     heard: Mutex<Option<Instant>>,
+    /// Whether the follower has acknowledged records since the last tick.
+    has_acknowledged: AtomicBool,
     pub(crate) closed: CancellationToken,
 }
 
@@ -229,6 +232,7 @@ impl FollowerStream {
             needs_catch_up: AtomicBool::new(false),
             began,
             heard: Mutex::default(),
+            has_acknowledged: AtomicBool::new(false),
             closed: CancellationToken::new(),
         })
     }
@@ -267,6 +271,21 @@ impl FollowerStream {
         if let Some(asked) = asked.filter(|asked| *asked <= now) {
             let mut heard = self.heard.lock();
             *heard = (*heard).max(Some(asked));
+        }
+    }
+
+    pub(crate) fn note_acknowledgement(&self) {
+        self.has_acknowledged.store(true, Ordering::Relaxed);
+    }
+
+    /// What has happened on the stream. The next call reports only later acknowledgements.
+    pub(crate) fn take_activity(&self) -> Activity {
+        let calls = self.lanes.iter().chain([&self.catch_up]);
+        Activity {
+            broker: self.peer,
+            broker_epoch: self.broker_epoch,
+            has_acknowledged: self.has_acknowledged.swap(false, Ordering::Relaxed),
+            sent_bytes: calls.map(|call| call.window.lock().sent_bytes()).sum(),
         }
     }
 

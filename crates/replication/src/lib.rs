@@ -9,6 +9,7 @@
 //! - `follower_stream` sends batches to a follower broker: new ones from memory, and what is no
 //!   longer there by a second call with a window of its own.
 //! - `leader_connection` receives batches from a leader broker.
+//! - `ticks` passes time on to the replicas, and probes the follower brokers.
 //! - `service` answers the gRPC calls of other brokers.
 //!
 //! **What must hold**
@@ -30,6 +31,7 @@ mod service;
 mod shards;
 mod shared;
 mod throttle;
+mod ticks;
 mod traffic;
 mod turns;
 mod waiting;

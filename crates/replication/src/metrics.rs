@@ -1,7 +1,11 @@
 //! Counters over all replicas of a broker.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+
+use millrace_host::Mutex;
+use millrace_model::BrokerId;
 
 /// Events since the start; Kafka's names are in brackets.
 #[derive(Debug, Default)]
@@ -12,6 +16,8 @@ pub struct ReplicationMetrics {
     pub isr_expands: AtomicU64,
     /// ISR changes that the controller refused or did not answer (FailedIsrUpdatesPerSec).
     pub failed_isr_updates: AtomicU64,
+    /// How often each follower broker has hung.
+    pub follower_hangs: Mutex<BTreeMap<BrokerId, u64>>,
     /// How often an image has changed the role of an awake replica, or the brokers that it knows.
     pub replica_visits: AtomicU64,
     /// Rows that followers have sent, to return to an ISR without waking.

@@ -28,7 +28,8 @@ pub(crate) async fn fetch(
     (0..ids.len()).map(|at| ends.get(at).copied().filter(|end| *end >= 0).map(Offset)).collect()
 }
 
-async fn ask(
+/// Without partitions, this is the probe of a broker's round trip.
+pub(crate) async fn ask(
     shared: &ReplicationContext,
     leader: BrokerId,
     ids: &[PartitionId],

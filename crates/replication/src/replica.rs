@@ -30,7 +30,7 @@ use millrace_model::{
 use millrace_storage::{Bounds, Log, LogSettings, StorageError};
 use tokio::time::Instant;
 
-use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState};
+use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState, Survey};
 use crate::leader_connection::LeaderConnection;
 use crate::options::{AssignedReplica, ThrottledTraffic};
 use crate::shared::ReplicationContext;
@@ -101,6 +101,15 @@ pub(crate) struct LockedReplica {
 pub(crate) struct LogRef<'a> {
     pub(crate) log: Option<&'a Arc<Log>>,
     synced: bool,
+}
+
+impl LogRef<'_> {
+    /// The size of this many records of average size.
+    fn bytes_of(&self, records: u64) -> u64 {
+        let Some(log) = self.log.filter(|_| records > 0) else { return 0 };
+        let Bounds { log_start, log_end, .. } = log.bounds();
+        log.size_bytes() / log_end.0.abs_diff(log_start.0).max(1) * records
+    }
 }
 
 impl LogView for LogRef<'_> {
@@ -266,9 +275,17 @@ impl Replica {
     }
 
     /// A regular tick. False if the replica needs no further ones.
-    pub(crate) fn tick(self: &Arc<Self>, actions: &mut Actions) -> bool {
-        self.wake_followers(&self.lock(), actions);
-        self.decide(actions, |inner, _, now, fx| {
+    pub(crate) fn tick(
+        self: &Arc<Self>,
+        survey: &mut Survey,
+        repeats_wakes: bool,
+        actions: &mut Actions,
+    ) -> bool {
+        if repeats_wakes {
+            self.wake_followers(&self.lock(), actions);
+        }
+        self.decide(actions, |inner, log, now, fx| {
+            inner.core.survey_followers(survey, |records| log.bytes_of(records), now, fx);
             inner.core.ask_for_isr(now, fx);
             inner.commits.drop_cancelled();
             inner.durables.drop_cancelled();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use millrace_host::ActiveClock;
 use millrace_host::task::run_woken_here;
+use millrace_model::sickness::Measurements;
 use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, TopicName};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
@@ -22,7 +23,7 @@ use crate::shared::dormancy::{DormantReplica, Placement, WakeReason, sleeping, w
 use crate::shared::{ReplicationContext, claims, request_isr_changes};
 use crate::traffic::RecentTraffic;
 use crate::watchers::Watchers;
-use crate::{remote_high_watermarks, service};
+use crate::{remote_high_watermarks, service, ticks};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
 pub type ClusterView = View;
@@ -120,7 +121,7 @@ impl StoreEvents for Events {
 impl Replicas {
     /// Starts without replicas; [`Replicas::update`] adds them. `events` are those of the store.
     pub fn start(options: ReplicaOptions, events: &Events) -> Replicas {
-        let beat = beat(options.settings.session_timeout);
+        let beat = ticks::beat(options.settings.session_timeout);
         let clock = ActiveClock::new(options.host.clock.clone(), 3 * beat);
         let (isr_changes, requested) = mpsc::unbounded_channel();
         let (tick_list, added) = mpsc::unbounded_channel();
@@ -135,7 +136,7 @@ impl Replicas {
         host.spawn_essential(&host.tasks, "ISR requests", asking);
         let claiming = stopping().run_until_cancelled_owned(claims::send(shared.clone()));
         host.spawn_essential(&host.tasks, "claims of leaderships", claiming);
-        let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat, added));
+        let ticking = stopping().run_until_cancelled_owned(ticks::run(shared.clone(), beat, added));
         host.spawn_essential(&host.tasks, "replication clock", ticking);
         let inquiring = succession::inquire(shared.clone(), inquired);
         let inquiring = stopping().run_until_cancelled_owned(inquiring);
@@ -237,7 +238,9 @@ impl Replicas {
         let brokers = former.brokers.keys().chain(view.brokers.keys()).copied();
         let changed =
             Vec::from_iter(brokers.filter(|id| former.brokers.get(id) != view.brokers.get(id)));
-        let concerns_all = former.own_epoch != view.own_epoch || changed.contains(&shared.node);
+        let concerns_all = former.own_epoch != view.own_epoch
+            || former.isolates_sick_brokers != view.isolates_sick_brokers
+            || changed.contains(&shared.node);
         let mut actions = Actions::default();
         for replica in shared.replicas() {
             if concerns_all || replica.lock().core.depends_on(&changed) {
@@ -411,6 +414,33 @@ impl Replicas {
     /// batches, or at `deadline`.
     pub async fn prepare_hand_over(&self, deadline: Instant) {
         self.0.handing_over.store(true, Ordering::Relaxed);
+        self.wait_for_followers(deadline).await;
+    }
+
+    /// Like [`Replicas::prepare_hand_over`], for a broker that is slow and keeps running (REPL-37). It keeps the
+    /// leaderships that no other broker can take, so it refuses no batch.
+    pub async fn prepare_slow_hand_over(&self, deadline: Instant) {
+        self.0.is_slow.store(true, Ordering::Relaxed);
+        self.wait_for_followers(deadline).await;
+    }
+
+    /// The broker is no longer slow, so acks=1 waits only for the leader again.
+    pub fn end_slow_hand_over(&self) {
+        self.0.is_slow.store(false, Ordering::Relaxed);
+    }
+
+    /// The speed of this broker's disks and links; `None` unless it isolates sick brokers. See
+    /// [`millrace_storage::Store::sync_times`] for how often to call this.
+    pub fn measure(&self) -> Option<Measurements> {
+        let shared = &self.0;
+        let is_enabled = shared.view.read().isolates_sick_brokers;
+        is_enabled.then(|| {
+            let (slow_links, quick_links) = shared.follower_brokers.lock().links(shared.uptime());
+            Measurements { syncs: shared.store.sync_times(), slow_links, quick_links }
+        })
+    }
+
+    async fn wait_for_followers(&self, deadline: Instant) {
         let mut partitions = 0;
         for replica in self.0.replicas() {
             partitions += usize::from(replica.wait_until_copied(deadline).await);
@@ -419,8 +449,8 @@ impl Replicas {
         if partitions > 0 {
             tracing::warn!(
                 partitions,
-                "followers have not copied all records with acks=1 in time; this shutdown may \
-                 lose those records"
+                "followers have not copied all records with acks=1 in time; those records may \
+                 be lost when another broker takes over"
             );
         }
     }
@@ -434,32 +464,6 @@ impl Replicas {
             self.0.remove_replica(replica.id());
             replica.stop();
         }
-    }
-}
-
-/// How often replicas get a tick: several times a session.
-fn beat(session: Duration) -> Duration {
-    (session / 5).clamp(Duration::from_millis(10), Duration::from_millis(200))
-}
-
-/// Ticks the replicas that need it. While there are none, the task sleeps.
-async fn tick(
-    shared: Arc<ReplicationContext>,
-    beat: Duration,
-    mut added: UnboundedReceiver<Arc<Replica>>,
-) {
-    let mut replicas = Vec::new();
-    loop {
-        if replicas.is_empty() {
-            replicas.extend(added.recv().await);
-        }
-        shared.clock.beat();
-        tokio::time::sleep(beat).await;
-        shared.clock.beat();
-        let mut actions = Actions::default();
-        replicas.extend(std::iter::from_fn(|| added.try_recv().ok()));
-        replicas.retain(|replica| replica.tick(&mut actions));
-        actions.run(&shared);
     }
 }
 

@@ -183,6 +183,9 @@ fn handle_message(stream: &Arc<FollowerStream>, lane: usize, message: proto::Fol
     stream.note_answer(message.answers);
     stream.lanes[lane].consumed(message.consumed_bytes, shared.host.clock.now());
     let mut actions = Actions::default();
+    if !message.acks.is_empty() {
+        stream.note_acknowledgement();
+    }
     for ack in &message.acks {
         if let Some(replica) = shared.replica_named(&ack.topic, ack.partition) {
             replica.ack(stream, wire::to_ack(ack, stream.broker_epoch), &mut actions);

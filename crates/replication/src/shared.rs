@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::claims::Claims;
 use self::dormancy::{Dormancy, Shard, WakeReason};
-use crate::core::{ActiveTime, IsrChange, Rules, View};
+use crate::core::{ActiveTime, FollowerBrokers, IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
@@ -53,6 +53,9 @@ pub(crate) struct ReplicationContext {
     pub(crate) clock: ActiveClock,
     /// Set when this broker is about to give up all its leaderships (REPL-4).
     pub(crate) handing_over: AtomicBool,
+    /// Set while the controller may move this broker's leaderships for being slow (REPL-37).
+    pub(crate) is_slow: AtomicBool,
+    pub(crate) follower_brokers: Mutex<FollowerBrokers>,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: ReplicationMetrics,
     pub(crate) traffic: Mutex<Traffic>,
@@ -106,6 +109,8 @@ impl ReplicationContext {
             rules: Rules { lag_max, session, isr_backoff: ISR_BACKOFF },
             clock,
             handing_over: AtomicBool::new(false),
+            is_slow: AtomicBool::new(false),
+            follower_brokers: Mutex::default(),
             stopping: CancellationToken::new(),
             metrics: ReplicationMetrics::default(),
             traffic: Mutex::default(),

@@ -38,6 +38,10 @@ impl Window {
         self.sent - self.handled < size
     }
 
+    pub(crate) fn sent_bytes(&self) -> u64 {
+        self.sent
+    }
+
     pub(crate) fn note_sent(&mut self, bytes: usize, now: Instant) {
         if self.sent == self.handled {
             self.waiting_since = now;

@@ -22,6 +22,7 @@ mod only_voter;
 mod quorum;
 mod reconcile;
 mod replaced_copies;
+mod slowness;
 mod start;
 mod tiers;
 mod token_expiry;
@@ -48,7 +49,7 @@ pub struct StartError(pub String);
 /// much less to move the leaderships.
 const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a stopping broker waits for its followers to copy what it acknowledged with acks=1. It
+/// How long a stopping or slow broker waits for its followers to copy what it acknowledged with acks=1. It
 /// exceeds the default session, after which a dead follower leaves the ISR.
 const FOLLOWERS_LIMIT: Duration = Duration::from_secs(5);
 

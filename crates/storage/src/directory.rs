@@ -31,6 +31,7 @@ use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::strays::Strays;
 use crate::sync_health::SyncHealth;
+use crate::sync_times::SyncTimes;
 use crate::sync_turns::SyncTurns;
 use crate::table::Table;
 use crate::table::file::TableFile;
@@ -154,6 +155,7 @@ pub(crate) struct Directory {
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.
     pub(crate) sync_health: Arc<Mutex<SyncHealth>>,
+    pub(crate) sync_times: Arc<Mutex<SyncTimes>>,
     pub(crate) sync_waits: Arc<Histogram>,
     /// The size of the file system; 0 before the first measurement.
     pub(crate) total_bytes: AtomicU64,
@@ -400,7 +402,8 @@ impl Directory {
         let needs_probe = sync_health.begin_probe();
         drop(sync_health);
         if needs_probe {
-            self.probe_sync();
+            let sync_health = self.sync_health.clone();
+            self.probe_sync(move |took, now| sync_health.lock().probed(took, now));
         }
         if has_changed {
             self.report_health();

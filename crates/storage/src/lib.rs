@@ -85,6 +85,7 @@ mod space;
 mod store;
 mod strays;
 mod sync_health;
+mod sync_times;
 mod sync_turns;
 mod table;
 mod tail;

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use millrace_host::disk::Space;
 use millrace_host::{Mutex, RwLock, Worker, log_grouped};
+use millrace_model::sickness::SyncTime;
 use millrace_model::{BrokerEpoch, DirectoryId, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
@@ -211,6 +212,12 @@ impl Store {
     pub fn median_sync_wait(&self, id: DirectoryId) -> Option<Duration> {
         let open = self.0.directories.iter().find(|open| open.directory.id == id)?;
         open.directory.sync_health.lock().median_wait(self.0.context.host.clock.now())
+    }
+
+    /// How long a small sync takes in each directory that has been written. Only these calls drive the measurement, so
+    /// the owner repeats them, at least twice a second.
+    pub fn sync_times(&self) -> Vec<SyncTime> {
+        self.0.working().filter_map(|open| open.directory.sync_time()).collect()
     }
 
     /// Free and total bytes of a directory's file system; may wait for the disk.

@@ -85,6 +85,11 @@ impl SyncHealth {
         self.slow |= self.row >= SLOW_AFTER;
     }
 
+    /// The wait of the latest group commit, and when it ended.
+    pub(crate) fn latest_commit(&self) -> Option<(Duration, Instant)> {
+        self.recent[self.ended as usize % RECENT_SYNCS]
+    }
+
     /// The median of the latest waits. Old and missing ones count as short, so that a few long
     /// waits of an idle directory mean nothing.
     pub(crate) fn median_wait(&self, now: Instant) -> Option<Duration> {

@@ -1,5 +1,6 @@
 // Preloaded into a broker. While the file $FAULTS/clock-PID exists, its wall clock is ten and a half
 // minutes ahead. While $FAULTS/disk-PID exists, the syncs of its logs are slow. While
+// $FAULTS/all-syncs-PID exists, every sync takes 150 ms. While
 // $FAULTS/metadata-PID exists, the syncs of its metadata log stand still. While
 // $FAULTS/denied-PID or $FAULTS/down-PID exists, no file in a folder named store can be opened.
 #define _GNU_SOURCE
@@ -26,6 +27,7 @@ static int slow_sync(long call, int file) {
   char thread[16] = "";
   prctl(PR_GET_NAME, thread);
   if (strstr(thread, "log-writer") && is_planted("disk")) usleep(110 * 1000);
+  if (is_planted("all-syncs")) usleep(150 * 1000);
   while (strstr(thread, "quorum-log") && is_planted("metadata")) usleep(10 * 1000);
   return syscall(call, file);
 }

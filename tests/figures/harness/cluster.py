@@ -97,9 +97,9 @@ class Cluster:
 
     def __init__(self, system: System, folder: str, binary: str = BINARY) -> None:
         self.folder, self.binary = folder, binary
-        ports = {node: (free_port(), free_port()) for node in range(1, self.size + 1)}
+        ports = {node: (free_port(), *self.controller_ports(node)) for node in range(1, self.size + 1)}
         self.common = common = {
-            "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
+            "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port, _) in ports.items()),
             "default.replication.factor": self.size, "offsets.topic.replication.factor": self.size,
             "min.insync.replicas": min(self.size, 2), **SETTINGS, **system.settings, **self.settings}
         if system.is_encrypted:
@@ -107,10 +107,12 @@ class Cluster:
             Path(folder, "master.keys").write_bytes(b"figures=" + base64.b64encode(os.urandom(32)))
             common["millrace.encryption.key.file"] = f"{folder}/master.keys"
         self.nodes: dict[int, Node] = {}
-        for node, (port, controller) in ports.items():
+        for node, (port, called, controller) in ports.items():
             listeners = [Listener("PLAINTEXT", port, port), *self.more_listeners()]
             bound = ",".join(f"{listener.name}://127.0.0.1:{listener.port}" for listener in listeners)
             advertised = ",".join(f"{listener.name}://127.0.0.1:{listener.advertised_port}" for listener in listeners)
+            if called != controller:
+                advertised += f",CONTROLLER://127.0.0.1:{called}"
             own = {"node.id": node, "advertised.listeners": advertised, "listeners": f"{bound},CONTROLLER://127.0.0.1:{controller}"}
             data = f"{folder}/{node}/data"
             if disks := slow_disks.MOUNTED:
@@ -124,6 +126,11 @@ class Cluster:
             broker.start()
         self.wait_in_sync()
         self.start_seconds = time.monotonic() - began
+
+    def controller_ports(self, node: int) -> tuple[int, int]:
+        """The port at which other nodes call a controller, and the one at which it listens."""
+        port = free_port()
+        return port, port
 
     def more_listeners(self) -> list[Listener]:
         """The listeners of the next node, beside PLAINTEXT."""

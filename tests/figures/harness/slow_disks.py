@@ -6,7 +6,6 @@ from contextlib import ExitStack, contextmanager
 from processes import TOP, output_of
 
 TOOL = TOP + "/tests/support/slow-disk"
-COUNT = 3
 # The journal takes at most a sixteenth of a disk.
 DEFAULTS = ("size_mib=4096",)
 # The folders at which disks are mounted now. The clusters of all systems share them, since only one has a load at a time.
@@ -14,12 +13,12 @@ MOUNTED: list[str] = []
 
 
 @contextmanager
-def mounted(settings: list[str]) -> Iterator[None]:
+def mounted(settings: list[str], count: int = 3) -> Iterator[None]:
     """While this lasts, new clusters have their data on emulated disks."""
     with ExitStack() as stack:
         top = stack.enter_context(tempfile.TemporaryDirectory(prefix="millrace-disks-"))
         stack.callback(MOUNTED.clear)
-        for folder in (f"{top}/{number}" for number in range(COUNT)):
+        for folder in (f"{top}/{number}" for number in range(count)):
             output_of(TOOL, "start", folder, *DEFAULTS, *settings)
             stack.callback(output_of, TOOL, "stop", folder)
             MOUNTED.append(folder)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_host::network::sim::LinkProperties;
 
-use super::Cluster;
+use super::{Cluster, broker_name};
 
 /// The machine of clients with a long network delay in some runs, and the delay.
 const FAR: &str = "client-2";
@@ -28,6 +28,17 @@ impl Cluster {
     pub fn set_round_trip(&mut self, round_trip: Duration) {
         self.broker_delay = round_trip / 2;
         self.mend_paths();
+    }
+
+    /// Adds this much to the round trips between one broker and the others.
+    pub fn delay_links_of(&self, id: i32, round_trip: Duration) {
+        let own = broker_name(id);
+        for other in self.brokers.iter().filter(|other| other.id != id) {
+            let usual = self.usual_path(&own, &other.machine.name);
+            let delayed = LinkProperties { delay: usual.delay + round_trip / 2, ..usual };
+            self.network.set_link(&own, &other.machine.name, delayed);
+            self.network.set_link(&other.machine.name, &own, delayed);
+        }
     }
 
     pub(super) fn mend_paths(&mut self) {

@@ -222,6 +222,8 @@ pub fn of(bug: Planted) -> Finder {
         | PendingNotCounted
         | LeaderNotCounted
         | RemovalNotConfirmed
+        | HungNotCounted
+        | LastFollowerSpared
         | WakeForgetsAddition
         | SleepsUncommitted
         | CommitsBelowMinIsr

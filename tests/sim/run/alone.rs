@@ -17,12 +17,18 @@ const FAILOVER: Duration = Duration::from_secs(2);
 const SLOW_DISK: Duration = Duration::from_millis(700);
 /// How long others may wait for a slow disk.
 const DISK_FAILOVER: Duration = Duration::from_secs(6);
+/// What a disk or a round trip takes that is slow only by comparison.
+const SOMEWHAT_SLOW: Duration = Duration::from_millis(40);
+/// How long others may wait for such a disk or network.
+const ISOLATION: Duration = Duration::from_secs(10);
+/// How long a write may wait for a follower that hangs, while it is not the active controller.
+const HUNG_FOLLOWER_WAIT: Duration = Duration::from_millis(300);
 /// Between distant brokers.
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 /// How long distant brokers may take to replace a controller that was killed. With a split vote that is
 /// about fourteen round trips.
 const DISTANT_FAILOVER: Duration = Duration::from_secs(6);
-/// A pause of one broker that must change no partition.
+/// A pause of one broker that must change no leader.
 const HARMLESS_PAUSE: Duration = Duration::from_secs(2);
 /// How long the others may take to replace a broker that stays paused.
 const PAUSE_FAILOVER: Duration = Duration::from_secs(4);
@@ -38,6 +44,8 @@ pub enum Alone {
     SlowDisk,
     /// All disks do.
     AllDisksSlow,
+    /// The network of one broker is somewhat slow, and then the disk of the active controller.
+    SickBroker,
     /// The brokers are far apart from their start on.
     Distant,
     /// One broker after the other is paused.
@@ -108,6 +116,7 @@ impl Run {
             Alone::DeafController => self.deafen(),
             Alone::SlowDisk => self.slow_down(seed),
             Alone::AllDisksSlow => self.slow_all_down(),
+            Alone::SickBroker => self.sicken(seed),
             Alone::Distant => self.work_apart(),
             Alone::OnePaused => self.pause_each(),
             Alone::AllPaused => self.pause_all(),
@@ -144,6 +153,34 @@ impl Run {
         })?;
         self.cluster.broker(id).machine.reset_disk_latency();
         self.until("all replicas to be in sync again", HEALING, |run| run.cluster.is_whole())
+    }
+
+    /// A broker with a slow network or disk is not waited for, is no active controller, and returns when it is healthy.
+    fn sicken(&mut self, seed: u64) -> Result<(), String> {
+        let roles = self.steady_roles()?;
+        // The leaders learn the usual round trips.
+        self.keep(&roles, AFTERMATH)?;
+        let id = i32::try_from(seed % 3).map_or(1, |place| place + 1);
+        self.cluster.delay_links_of(id, SOMEWHAT_SLOW);
+        self.until_isolated(BrokerId(id))?;
+        self.cluster.delay_links_of(id, Duration::ZERO);
+        self.until("all replicas to be in sync again", HEALING, |run| run.cluster.is_whole())?;
+        let controller = self.controller()?;
+        event!("the disk of broker {controller} takes {SOMEWHAT_SLOW:?}");
+        self.cluster
+            .broker(controller.get())
+            .machine
+            .set_disk_latency(SOMEWHAT_SLOW, Duration::ZERO);
+        self.until_isolated(controller)?;
+        self.cluster.broker(controller.get()).machine.reset_disk_latency();
+        self.until("all replicas to be in sync again", HEALING, |run| run.cluster.is_whole())
+    }
+
+    fn until_isolated(&mut self, id: BrokerId) -> Result<(), String> {
+        self.until(&format!("the slow broker {id} to be isolated"), ISOLATION, |run| {
+            run.cluster.newest_image().is_some_and(|image| is_not_waited_for(&image, id))
+                && run.controller().is_ok_and(|controller| controller != id)
+        })
     }
 
     /// All disks become slow, and later quick again. No partition changes.
@@ -183,16 +220,28 @@ impl Run {
         self.until("all replicas to be in sync again", HEALING, |run| run.cluster.is_whole())
     }
 
-    /// A short pause of a broker changes no partition, be it the controller or not. If the controller
-    /// stays paused, the others take over.
+    /// A short pause of a broker changes no leader, be it the controller or not. The partitions that it only follows
+    /// soon commit without it. If the controller stays paused, the others take over.
     fn pause_each(&mut self) -> Result<(), String> {
         let roles = self.steady_roles()?;
+        self.keep(&roles, AFTERMATH)?;
         for place in 0..self.cluster.brokers.len() {
-            event!("broker {} is paused for {HARMLESS_PAUSE:?}", self.cluster.brokers[place].id);
+            let id = BrokerId(self.cluster.brokers[place].id);
+            let is_controller = self.controller()? == id;
+            event!("broker {id} is paused for {HARMLESS_PAUSE:?}");
             self.cluster.brokers[place].machine.paused = true;
-            self.keep(&roles, HARMLESS_PAUSE)?;
+            let resumed_at = self.cluster.now + HARMLESS_PAUSE;
+            while self.cluster.now < resumed_at {
+                self.step()?;
+                if !is_controller && self.cluster.now + HUNG_FOLLOWER_WAIT < resumed_at {
+                    self.commit_without(id, &roles)?;
+                }
+            }
             self.cluster.brokers[place].machine.paused = false;
-            self.keep(&roles, AFTERMATH)?;
+            let settled = self.cluster.now + AFTERMATH;
+            self.until("the leaders and ISRs to be as before", HEALING, |run| {
+                run.cluster.now >= settled && run.roles() == roles
+            })?;
         }
         let controller = self.controller()?;
         event!("broker {controller} stays paused");
@@ -200,6 +249,18 @@ impl Run {
         self.until_fenced(controller, PAUSE_FAILOVER)?;
         self.cluster.broker(controller.get()).machine.paused = false;
         self.progress(HEALING)
+    }
+
+    /// What is appended now is soon committed in each partition that can spare the follower `hung`.
+    fn commit_without(&mut self, hung: BrokerId, roles: &Roles) -> Result<(), String> {
+        let mut appended = self.highest(|replica| replica.log_end);
+        appended.retain(|id, _| {
+            roles.get(id).is_some_and(|(leader, _, isr)| *leader != Some(hung) && isr.len() > 2)
+        });
+        self.until("records to be committed without the hung follower", HUNG_FOLLOWER_WAIT, |run| {
+            let committed = run.committed();
+            appended.iter().all(|(id, end)| committed.get(id) >= Some(end))
+        })
     }
 
     /// Pauses of all brokers change no partition, elect no controller, and make no disk seem slow.

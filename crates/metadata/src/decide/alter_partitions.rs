@@ -1,6 +1,5 @@
 //! Changes of ISRs, asked for by leaders (REPL-10 and REPL-12; Kafka's AlterPartition).
 
-use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{
     BrokerEpoch, BrokerId, Durability, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionId, Planted,
 };
@@ -79,7 +78,7 @@ impl From<&Partition> for PartitionState {
 /// - NOT_CONTROLLER: an epoch is newer than this image, so the leader should retry.
 /// - FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION: an epoch is older than this image.
 /// - INVALID_REQUEST: the broker is not the leader, or the ISR is invalid.
-/// - INELIGIBLE_REPLICA: a member is fenced, is shutting down, has slow syncs, or has restarted. Or the
+/// - INELIGIBLE_REPLICA: a member is fenced, is shutting down, or has restarted. Or the
 ///   leader is unverified, and the member is not in the ELR.
 /// - NEW_LEADER_ELECTED: the change was granted and moved the leadership.
 /// - STALE_BROKER_EPOCH, for the whole request.
@@ -153,11 +152,7 @@ fn is_eligible(image: &Image, partition: &Partition, member: &IsrMember) -> bool
         return true;
     }
     let stays = partition.isr.contains(&member.broker) && !broker.fenced;
-    // A replica with slow syncs delays acknowledgements, so it joins only an ISR that is too small.
-    let min = image.min_insync_of(partition);
-    let is_slow = image.degradation(member.broker, partition).slow_sync;
-    let is_wanted = !is_slow || partition.isr.len() < min.max(MIN_HEALTHY_ISR);
-    let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;
+    let may_join = broker.is_active() && image.serves(member.broker, partition);
     // Only a replica that must have all committed records can verify the leader (REPL-27).
     let is_witness =
         !partition.has_unverified_leader() || partition.is_in_isr_or_elr(member.broker);

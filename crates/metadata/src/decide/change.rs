@@ -3,7 +3,6 @@
 //! A decision edits only what it is about. [`Change::settle`] derives the consequences for the ELR,
 //! the leader, the epochs and a running reassignment.
 
-use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerId, DirectoryId, Durability, PartitionId, Planted};
 
 use crate::config::ReplicationSettings;
@@ -73,13 +72,9 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Takes a broker with slow syncs out of the ISR, if enough members without slow syncs remain.
-    pub fn without_slow(&mut self, broker: BrokerId) {
-        let is_slow = |member| self.image.degradation(member, &self.next).slow_sync;
-        let remaining = self.next.isr.iter().filter(|member| !is_slow(**member)).count();
-        if is_slow(broker) && remaining >= self.min_insync(&self.next).max(MIN_HEALTHY_ISR) {
-            self.without(broker);
-        }
+    /// Whether a running replica is outside the ISR although the ISR needs it.
+    pub fn lacks_needed_replica(&self) -> bool {
+        self.image.lacks_needed_replica(&self.next, self.min_insync(&self.next))
     }
 
     /// Takes a broker out of ISR and ELR, the last member too: its data may be gone (REPL-13, REPL-14).
@@ -126,6 +121,7 @@ impl<'a> Change<'a> {
             return None;
         }
         self.complete_reassignment();
+        self.drop_slow_members();
         self.settle_elr();
         self.settle_doubts();
         self.next.leader = self.elect();
@@ -183,16 +179,45 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// REPL-15: once all replicas that stay are in sync, those to be removed are removed.
+    fn is_slow(&self, broker: BrokerId) -> bool {
+        self.image.degradation(broker, &self.next).slow_sync
+    }
+
+    /// REPL-38: a slow member leaves the ISR if enough healthy members remain. A claimant stays, because it may have the
+    /// only complete log.
+    fn drop_slow_members(&mut self) {
+        if matches!(self.election, Election::Claimed(_)) {
+            return;
+        }
+        let is_healthy = |member: BrokerId| {
+            self.can_lead(member)
+                && !self.is_slow(member)
+                && !self.next.doubts.damaged.contains(&member)
+        };
+        let min_insync = self.min_insync(&self.next);
+        let stays = |member: &BrokerId| {
+            !self.is_slow(*member)
+                || !self.image.can_spare(&self.next, min_insync, *member, is_healthy)
+        };
+        self.next.isr = self.next.isr.iter().copied().filter(stays).collect();
+    }
+
+    /// REPL-15: once all replicas that stay are in sync, those to be removed are removed. A replica need not be in
+    /// sync if it is out of the ISR only for being slow.
     fn complete_reassignment(&mut self) {
-        let next = &mut self.next;
+        let next = &self.next;
         if !next.is_reassigning() {
             return;
         }
         let stays = |broker: &BrokerId| !next.removing.contains(broker);
         let replicas: Vec<_> = next.replicas.iter().copied().filter(stays).collect();
         let isr: Vec<_> = next.isr.iter().copied().filter(stays).collect();
-        if replicas.is_empty() || !replicas.iter().all(|r| isr.contains(r)) {
+        let is_spared = |broker: BrokerId| {
+            self.can_lead(broker)
+                && self.is_slow(broker)
+                && !self.image.needs_replica(next, self.min_insync(next), broker)
+        };
+        if isr.is_empty() || !replicas.iter().all(|r| isr.contains(r) || is_spared(*r)) {
             return;
         }
         self.set_replicas(replicas);

@@ -247,7 +247,7 @@ impl Draft {
     }
 
     /// Adds partitions to a topic, numbered from `first`. The logs are empty, so every replica on an
-    /// active broker starts in the ISR.
+    /// active broker starts in the ISR, unless it is slow (REPL-38).
     pub(super) fn add_partitions(&mut self, topic: TopicId, first: i32, placed: &[Vec<BrokerId>]) {
         // Before an adoption, the store may have had these partitions. No name of an object may repeat (TIER-19).
         let sibling = self.image.partition(PartitionId { topic, index: 0 });
@@ -277,7 +277,11 @@ impl Draft {
             };
             let mut partition = Partition::from(state);
             partition.leader_epoch = first_epoch.unwrap_or(partition.leader_epoch);
-            self.push(Record::Partition { id: PartitionId { topic, index }, partition });
+            let id = PartitionId { topic, index };
+            self.push(Record::Partition { id, partition });
+            if replicas.iter().any(|replica| self.broker(*replica).is_slow()) {
+                self.change_each(vec![id], |_| ());
+            }
         }
     }
 

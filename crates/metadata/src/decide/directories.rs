@@ -98,7 +98,7 @@ impl Draft {
             let is_degraded = |member| image.degradation(member, state) != Degradation::NONE;
             state.isr.contains(&id) && (is_degraded(id) || state.leader.is_some_and(is_degraded))
         };
-        self.change_states(is_affected, |change| change.without_slow(id));
+        self.change_states(is_affected, |_| ());
     }
 
     /// Marks directories as offline. Their replicas leave the ISRs as if the broker were fenced.

@@ -2,34 +2,14 @@
 
 use std::time::Duration;
 
-use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
+use millrace_model::sickness::HealthVerdict;
 
-use super::controlled_shutdown::has_to_wait;
+use super::controlled_shutdown::{LONGEST_REJOIN_WAIT, has_to_wait};
 use super::{Decision, Draft, Refusal, check_broker_epoch};
-use crate::broker::{Broker, DegradedDirectories};
+use crate::broker::Broker;
+use crate::heartbeat::Heartbeat;
 use crate::image::Image;
 use crate::sessions::Sessions;
-
-/// A broker's periodic report to the controller.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heartbeat {
-    /// Which broker.
-    pub id: BrokerId,
-    /// The epoch of the broker's registration.
-    pub epoch: BrokerEpoch,
-    /// The version of the image it has applied.
-    pub image_version: ImageVersion,
-    /// The time between its heartbeats.
-    pub interval: Duration,
-    /// The broker wants to be fenced, or is not ready to be unfenced.
-    pub wants_fence: bool,
-    /// The broker wants to stop.
-    pub wants_shutdown: bool,
-    /// The broker's directories that have failed.
-    pub offline_directories: Vec<DirectoryId>,
-    /// The broker's directories that are degraded.
-    pub degraded: DegradedDirectories,
-}
 
 /// The broker's state after its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +22,8 @@ pub struct HeartbeatReply {
     pub shutting_down: bool,
     /// The broker may stop: it leads nothing any more.
     pub should_stop: bool,
+    /// Whether the broker is slow.
+    pub health: HealthVerdict,
 }
 
 /// Renews the broker's session and records its offline and degraded directories. Fences or shuts
@@ -57,17 +39,15 @@ pub fn heartbeat(
     if let Err(refusal) = check_broker_epoch(image, beat.id, beat.epoch) {
         return Decision::unchanged(Err(refusal));
     }
-    sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
-    let session = sessions.of(beat.id, beat.epoch, now);
-    session.interval = beat.interval;
-    session.note_slow(&beat.degraded.slow_sync, now);
+    sessions.note_heartbeat(image, beat, now);
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
     draft.update_degraded(sessions, beat, now);
     let should_stop = draft.next_state(sessions, beat, now);
     let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);
     let caught_up = beat.image_version >= registered_at;
-    draft.finish(Ok(HeartbeatReply { caught_up, fenced, shutting_down, should_stop }))
+    let health = sessions.health_verdict(draft.broker(beat.id), now);
+    draft.finish(Ok(HeartbeatReply { caught_up, fenced, shutting_down, should_stop, health }))
 }
 
 impl Draft {
@@ -99,8 +79,13 @@ impl Draft {
     /// the handover, so that none of them sends a client to it.
     fn may_stop(&mut self, sessions: &mut Sessions, beat: &Heartbeat, now: Duration) -> bool {
         let led_before = self.image.load(beat.id).leaders;
-        self.hand_over(beat.id);
-        if has_to_wait(&self.image, beat.id) || self.image.load(beat.id).leaders < led_before {
+        let stops_since = sessions.of(beat.id, beat.epoch, now).stops_since;
+        let awaits_rejoins = beat.measurements.is_some()
+            && stops_since.is_some_and(|since| now < since + LONGEST_REJOIN_WAIT);
+        self.hand_over(beat.id, awaits_rejoins);
+        if has_to_wait(&self.image, beat.id, awaits_rejoins)
+            || self.image.load(beat.id).leaders < led_before
+        {
             return false;
         }
         let session = sessions.of(beat.id, beat.epoch, now);

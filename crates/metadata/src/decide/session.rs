@@ -18,10 +18,7 @@ pub fn note_heartbeat(
     let Some(broker) = image.broker(beat.id).filter(|broker| broker.epoch == beat.epoch) else {
         return false;
     };
-    sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
-    let session = sessions.of(beat.id, beat.epoch, now);
-    session.interval = beat.interval;
-    session.note_slow(&beat.degraded.slow_sync, now);
+    sessions.note_heartbeat(image, beat, now);
     let wants_to_serve = !beat.wants_shutdown && !beat.wants_fence;
     let changes_state = if broker.fenced {
         wants_to_serve && broker.can_be_unfenced_at(beat.image_version)
@@ -30,14 +27,20 @@ pub fn note_heartbeat(
     };
     changes_state
         || broker.directories.iter().any(|online| beat.offline_directories.contains(online))
-        || beat.degraded.among(&broker.directories) != broker.degraded
+        || beat.degraded.among(&broker.directories).low_space != broker.degraded.low_space
+        || (sessions.has_slow_report(broker) && !sessions.due_slow_reports(image, now).is_empty())
 }
 
 /// The broker's state in `image`. A broker that wants to stop may do so once it is fenced.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH if the epoch is not the broker's current one.
-pub fn heartbeat_reply(image: &Image, beat: &Heartbeat) -> Result<HeartbeatReply, Refusal> {
+pub fn heartbeat_reply(
+    image: &Image,
+    sessions: &Sessions,
+    beat: &Heartbeat,
+    now: Duration,
+) -> Result<HeartbeatReply, Refusal> {
     check_broker_epoch(image, beat.id, beat.epoch)?;
     let broker = image.broker(beat.id).expect("a broker with an epoch is registered");
     Ok(HeartbeatReply {
@@ -45,5 +48,6 @@ pub fn heartbeat_reply(image: &Image, beat: &Heartbeat) -> Result<HeartbeatReply
         fenced: broker.fenced,
         shutting_down: broker.shutting_down,
         should_stop: broker.fenced && beat.wants_shutdown,
+        health: sessions.health_verdict(broker, now),
     })
 }

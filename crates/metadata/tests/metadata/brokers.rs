@@ -121,6 +121,8 @@ fn beat(image: &Image, id: i32) -> Heartbeat {
         image_version: image.version(),
         interval: Duration::from_millis(100),
         wants_fence: false,
+        measurements: None,
+        is_unprepared: false,
         wants_shutdown: false,
         offline_directories: vec![],
         degraded: DegradedDirectories::default(),

@@ -9,7 +9,7 @@ use millrace_model::*;
 
 /// A cluster of brokers 1 to 4 with one partition, told in words: `1,2,3 isr 1,2 elr 3 leader 1`.
 /// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `low 1` (on
-/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `level 4` for metadata
+/// space), `away 3` (in another rack), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `level 4` for metadata
 /// that an older release has stored, with brokers that support no higher level.
 pub fn world(text: &str) -> Image {
     let words: Vec<&str> = text.split(' ').collect();
@@ -33,6 +33,7 @@ pub fn world(text: &str) -> Image {
         records.push(Record::RegisterBroker(Broker {
             fenced: list("fenced").contains(&id),
             features: features.clone(),
+            rack: list("away").contains(&id).then(|| "away".to_owned()),
             degraded: DegradedDirectories {
                 low_space: list("low").contains(&id).then_some(dir(id)).into_iter().collect(),
                 slow_sync: list("slow").contains(&id).then_some(dir(id)).into_iter().collect(),
@@ -169,6 +170,8 @@ fn beat(image: &Image, id: BrokerId, verb: &str) -> Vec<Record> {
         image_version: image.version(),
         interval: Duration::from_millis(100),
         wants_fence: false,
+        measurements: None,
+        is_unprepared: false,
         wants_shutdown: verb == "stop",
         offline_directories: if verb == "lose-disk" { known.directories.clone() } else { vec![] },
         degraded: DegradedDirectories {
@@ -323,6 +326,8 @@ fn with_slow_disks(spans: [std::ops::Range<u64>; 3]) -> Vec<(u64, String)> {
                 image_version: image.version(),
                 interval: Duration::from_millis(100),
                 wants_fence: false,
+                measurements: None,
+                is_unprepared: false,
                 wants_shutdown: false,
                 offline_directories: vec![],
                 degraded: DegradedDirectories { low_space: vec![], slow_sync },
@@ -357,6 +362,8 @@ fn leaders_come_back_to_a_broker_whose_directory_recovered() {
             image_version: image.version(),
             interval: Duration::from_millis(100),
             wants_fence: false,
+            measurements: None,
+            is_unprepared: false,
             wants_shutdown: false,
             offline_directories: vec![],
             degraded: DegradedDirectories { low_space: low.to_vec(), slow_sync: vec![] },

@@ -20,6 +20,7 @@ mod releases;
 mod safety_settings;
 mod security_limits;
 mod settings;
+mod slow_brokers;
 mod states;
 mod tiers;
 mod topics;

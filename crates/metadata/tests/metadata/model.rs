@@ -262,6 +262,8 @@ impl World {
             wants_fence: false,
             wants_shutdown,
             offline_directories: vec![],
+            measurements: None,
+            is_unprepared: false,
             degraded: DegradedDirectories {
                 low_space: if (self.image.version().get() / 3) % 4 == node as u64 {
                     vec![self.nodes[&node].directory]
@@ -277,10 +279,13 @@ impl World {
         };
         let mut sessions = Sessions::new(Duration::from_secs(1));
         // A report of slow directories counts once it has lasted.
-        let asks_for_change = note_heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
-        let decision = heartbeat(&self.image, &mut sessions, &beat, limits::SLOW_REPORT_DELAY);
+        note_heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
+        let now = limits::SLOW_REPORT_DELAY;
+        let asks_for_change = note_heartbeat(&self.image, &mut sessions, &beat, now);
+        let decision = heartbeat(&self.image, &mut sessions, &beat, now);
         if !asks_for_change {
-            assert_eq!(decision, Decision::unchanged(heartbeat_reply(&self.image, &beat)));
+            let reply = heartbeat_reply(&self.image, &sessions, &beat, now);
+            assert_eq!(decision, Decision::unchanged(reply));
         }
         self.apply(decision.records);
     }

@@ -63,6 +63,8 @@ fn an_older_broker_stays_fenced_until_it_registers_with_level_10() {
             image_version: image.version(),
             interval: Duration::from_millis(100),
             wants_fence: false,
+            measurements: None,
+            is_unprepared: false,
             wants_shutdown: false,
             offline_directories: Vec::new(),
             degraded: DegradedDirectories::default(),

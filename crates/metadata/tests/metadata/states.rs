@@ -42,6 +42,8 @@ fn beat(image: &Image, broker: i32, edit: impl FnOnce(&mut Heartbeat)) -> Vec<Re
         image_version: image.version(),
         interval: Duration::from_millis(100),
         wants_fence: false,
+        measurements: None,
+        is_unprepared: false,
         wants_shutdown: false,
         offline_directories: Vec::new(),
         degraded: DegradedDirectories::default(),

@@ -32,6 +32,9 @@ const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 /// How often leaderships are offered to brokers that are healthy again; these may not be in sync yet.
 const LEADER_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a controller on a slow node tries to give its role to another voter.
+const RESIGNATION_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Longest wait of a decision of the controller's own.
 const OWN_DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -88,6 +91,8 @@ pub(super) struct ActiveController<'a> {
     majority_due_at: Instant,
     /// When leaderships were last offered to brokers that are healthy again.
     leaders_returned_at: Instant,
+    /// The earliest time at which this controller resigns, if its node is slow.
+    may_resign_at: Instant,
 }
 
 impl<'a> ActiveController<'a> {
@@ -117,6 +122,7 @@ impl<'a> ActiveController<'a> {
             next_sweep: now + SWEEP_INTERVAL,
             majority_due_at: now,
             leaders_returned_at: now,
+            may_resign_at: now,
         }
     }
 
@@ -218,6 +224,7 @@ impl<'a> ActiveController<'a> {
                 self.repeat_failed_bootstrap();
                 self.fence_expired_brokers(now);
                 self.return_leaders(now);
+                self.resign_if_slow();
             }
             PeerState::Suspect => {}
             PeerState::Dead if self.waits_for_majority() => {}
@@ -338,6 +345,29 @@ impl<'a> ActiveController<'a> {
             if !self.sessions.healthy_again(now).is_empty() {
                 self.queue_own_decision(Priority::Ordinary, decide::restore_leaders);
             }
+        }
+    }
+
+    /// Every change of the metadata waits for the disk and the network of the active controller.
+    fn resign_if_slow(&mut self) {
+        let image = self.member.images.borrow().clone();
+        let me = self.member.peers.me.node;
+        if self.last_sweep < self.may_resign_at || !self.sessions.is_too_slow_to_control(&image, me)
+        {
+            return;
+        }
+        self.may_resign_at = self.last_sweep + RESIGNATION_INTERVAL;
+        let mut voters: BTreeSet<_> = self.member.status.borrow().membership.voter_ids().collect();
+        voters.retain(|voter| {
+            image.broker(voter.node).is_none_or(|one| one.is_active() && !one.is_slow())
+        });
+        if !voters.is_empty() {
+            tracing::info!("this node is slow, so another voter becomes the active controller");
+            let member = self.member.clone();
+            self.member
+                .host
+                .control
+                .spawn(async move { elections::hand_over(&member, &voters).await });
         }
     }
 

@@ -512,7 +512,12 @@ impl Cluster {
                 reconciled.send_replace(Some(images.borrow().version()));
             }
         });
-        node.quorum.start_session(registration, versions, Box::new(Default::default))
+        node.quorum.start_session(
+            registration,
+            versions,
+            Box::new(Default::default),
+            Box::new(|| None),
+        )
     }
 
     /// Whether `of` is fenced, as node `seen_by` knows it.

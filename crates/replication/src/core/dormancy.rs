@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, Planted,
 };
@@ -95,10 +94,11 @@ impl Leadership {
         own: DormantLog,
         row: &FollowerRow,
     ) -> Comparison {
-        let has_enough = self.isr.len() >= self.min_isr.max(MIN_HEALTHY_ISR);
         let is_wanted = view.brokers.get(&row.broker).is_some_and(|peer| {
             let is_live = !peer.fenced && !peer.shutting_down;
-            peer.epoch == row.broker_epoch && is_live && !(peer.slow && has_enough)
+            peer.epoch == row.broker_epoch
+                && is_live
+                && (!peer.slow || self.needs(row.broker, view))
         });
         let is_outside = self.replicas.contains(&row.broker) && !self.isr.contains(&row.broker);
         if row.partition_epoch != self.partition_epoch

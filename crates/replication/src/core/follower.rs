@@ -414,15 +414,11 @@ mod tests {
 
     /// Broker 1, which follows broker 2 by stream 7.
     fn follower() -> Core {
-        let peer = |epoch| PeerView {
-            epoch: BrokerEpoch(epoch),
-            fenced: false,
-            shutting_down: false,
-            slow: false,
-        };
+        let peer = |epoch| PeerView { epoch: BrokerEpoch(epoch), ..PeerView::default() };
         let view = View {
             own_epoch: Some(BrokerEpoch(11)),
             brokers: [(BrokerId(1), peer(11)), (BrokerId(2), peer(12))].into(),
+            ..View::default()
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

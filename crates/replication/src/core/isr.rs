@@ -1,6 +1,5 @@
 //! How a leader moves the high watermark and requests changes of the ISR (REPL-3 and REPL-5).
 
-use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
 use super::leader::Leader;
@@ -46,11 +45,17 @@ impl Core {
             if Planted::PendingNotCounted.is_here() && leader.pending.contains(&id) {
                 continue;
             }
+            let hangs = || leader.follower(id).is_some_and(|follower| follower.condition.hangs);
+            if Planted::HungNotCounted.is_here() && hangs() {
+                continue;
+            }
             match leader.follower(id).and_then(|follower| follower.durable_end) {
                 Some(durable_end) => minimum = minimum.min(durable_end),
                 None => return,
             }
         }
+        let awaited = leader.followers.iter().filter(|follower| follower.is_awaited);
+        minimum = awaited.filter_map(|follower| follower.durable_end).fold(minimum, Ord::min);
         if minimum > self.high_watermark {
             self.high_watermark = minimum;
             fx.high_watermark_moved = true;
@@ -124,11 +129,16 @@ impl Core {
         let mut isr = leader.image.isr.clone();
         for follower in &leader.followers {
             let removable = isr.len() > leader.image.min_isr && isr.contains(&follower.id);
-            if removable && lags(follower) {
+            if removable && (lags(follower) || leader.gives_up(follower, &isr, &self.view)) {
                 isr.retain(|id| *id != follower.id);
             }
         }
         let mut needed = self.high_watermark.max(leader.epoch_start);
+        let is_slow = || self.view.brokers.get(&self.me).is_some_and(|own| own.slow);
+        if leader.image.isr.len() < leader.image.min_isr && is_slow() {
+            // The new member takes over at once, so it needs the records that were acknowledged with acks=1 (REPL-37).
+            needed = needed.max(self.bounds.durable_end);
+        }
         if Planted::JoinsBehind.is_here() {
             needed = Offset::ZERO;
         }
@@ -143,11 +153,11 @@ impl Core {
                 && follower.durable_end >= Some(needed)
                 && follower.has_missed_deletions_on_disk(self.log_start());
             let outside = !leader.image.isr.contains(&follower.id);
-            // The controller refuses a slow replica where the ISR has enough members. Asking all
-            // the same would leave the addition pending.
-            let is_wanted = !follower.is_slow
-                || leader.image.isr.len() < leader.image.min_isr.max(MIN_HEALTHY_ISR);
-            if outside && is_wanted && follower.may_join && caught_up && !lags(follower) {
+            let is_wanted = || {
+                !follower.condition.hangs
+                    && (!follower.is_sick() || leader.image.needs(follower.id, &self.view))
+            };
+            if outside && follower.may_join && caught_up && !lags(follower) && is_wanted() {
                 isr.push(follower.id);
             }
         }

@@ -345,7 +345,7 @@ impl Core {
         matches!(leader.request, Request::None(from) if from > now)
             || leader.unconfirmed.is_some()
             || self.high_watermark != self.bounds.log_end
-            || leader.followers.iter().any(|f| lacks_records(f) && counts(f))
+            || leader.followers.iter().any(|f| (lacks_records(f) && counts(f)) || f.needs_survey())
     }
 
     /// Whether the follower has acknowledged everything that was sent to it.
@@ -460,7 +460,7 @@ mod tests {
     const LATER: ActiveTime = Duration::from_secs(1);
 
     fn peer(epoch: i64) -> PeerView {
-        PeerView { epoch: BrokerEpoch(epoch), fenced: false, shutting_down: false, slow: false }
+        PeerView { epoch: BrokerEpoch(epoch), ..PeerView::default() }
     }
 
     /// Broker 1 leads, broker 2 is in sync, and both logs are empty.
@@ -468,6 +468,7 @@ mod tests {
         let view = View {
             own_epoch: Some(BrokerEpoch(11)),
             brokers: [(BrokerId(1), peer(11)), (FOLLOWER, peer(12))].into(),
+            ..View::default()
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

@@ -5,6 +5,7 @@
 //! - `controller`: REPL-10 to REPL-13, over one partition;
 //! - `disk`: what a node keeps, and what of it is damaged;
 //! - `dormancy`: nodes that sleep, wake and compare their rows;
+//! - `stalls`: leaders that take followers for hung or overloaded;
 //! - `tiers`: uploads, local retention, and restarts at the end of the tier;
 //! - `wrong_node`: one node whose disk comes back older or shorter;
 //! - `world`: nodes, messages under way, and the steps;
@@ -20,6 +21,7 @@ mod dormancy;
 mod exhaustive;
 mod invariants;
 mod setup;
+mod stalls;
 mod tiers;
 mod world;
 mod wrong_node;
@@ -164,6 +166,26 @@ fn tiers_break_no_invariant() {
         (0..400).all(|_| world.step().is_ok()) && world.restarts_at_tier > 0
     });
     assert!(restarts, "no walk needs the tier");
+}
+
+#[test]
+fn followers_that_hang_break_no_invariant() {
+    for (replicas, min_isr, sleeps) in [(2, 1, false), (3, 1, false), (3, 2, false), (3, 2, true)] {
+        check_safe(Setup { stalls: true, sleeps, ..Setup::new(replicas, min_isr) }, 500);
+    }
+    check_safe(Setup { stalls: true, damages: true, ..Setup::new(3, 2) }, 500);
+    check_safe(Setup { stalls: true, ..Setup::with_wrong_node(3) }, 700);
+}
+
+#[test]
+fn leaving_a_rule_for_followers_that_hang_out_is_noticed() {
+    for (planted, wanted) in [
+        (Planted::HungNotCounted, COMMITS_EARLY),
+        (Planted::LastFollowerSpared, "gives up its last follower"),
+    ] {
+        let planted = Some(planted);
+        check_noticed(Setup { planted, stalls: true, wipes: false, ..Setup::new(2, 1) }, wanted);
+    }
 }
 
 #[test]

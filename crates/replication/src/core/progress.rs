@@ -1,9 +1,14 @@
 //! What a leader knows about one follower.
 
+use std::time::Duration;
+
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
 use super::message::{LeaderOffsets, StreamId};
-use super::{ActiveTime, Effects, Rules, View};
+use super::{ActiveTime, Condition, Effects, Rules, View};
+
+/// A follower is close once it has finished a lap within this time.
+const CLOSE_LAP: Duration = Duration::from_secs(5);
 
 /// How the follower's log relates to the leader's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,8 +37,16 @@ pub(crate) struct Progress {
     pub(crate) broker_epoch: Option<BrokerEpoch>,
     /// Whether the follower is neither fenced nor shutting down, by the leader's image.
     pub(crate) may_join: bool,
-    /// Whether one of its disks is slow.
+    /// Whether the controller has recorded its broker as slow.
     pub(crate) is_slow: bool,
+    /// The condition of its broker at the last tick.
+    pub(crate) condition: Condition,
+    /// Whether it has been within a few seconds of the leader, and has not lagged, restarted or been fenced since.
+    pub(crate) is_close: bool,
+    /// Whether it has left the ISR for being sick, and must not fall far behind (REPL-39).
+    pub(crate) is_kept_close: bool,
+    /// Whether the high watermark waits for it although it is outside the ISR (REPL-39).
+    pub(crate) is_awaited: bool,
     pub(crate) state: LogMatch,
     /// What the follower has acknowledged. Survives the end of a stream, but not a new broker
     /// epoch.
@@ -56,8 +69,10 @@ pub(crate) struct Progress {
     /// The last time at which it had the whole log, as it was then (REPL-5).
     pub(crate) caught_up: ActiveTime,
     /// The leader's log end at an earlier time. When the follower reaches it, it had caught up
-    /// then.
+    /// then. The time from one mark to the next is a *lap*.
     mark: (Offset, ActiveTime),
+    /// The lengths of the lap before the last one, and of the last one.
+    laps: [Option<Duration>; 2],
     /// When the follower's durable end moved last, or when it began to lack records.
     moved: ActiveTime,
 }
@@ -77,6 +92,8 @@ impl Progress {
         self.is_gone = peer.is_none_or(|peer| peer.fenced);
         if self.is_gone || restarted {
             self.start_at_return = None;
+            self.is_close = false;
+            self.is_awaited = false;
         }
         self.may_join |= Planted::FencedJoins.is_here();
         if Planted::FencedJoins.is_here() {
@@ -131,9 +148,24 @@ impl Progress {
         if durable_end >= log_end {
             self.caught_up = now;
             self.mark = (log_end, now);
+            self.is_close = true;
         } else if durable_end >= self.mark.0 {
+            let lap = now.saturating_sub(self.mark.1);
+            self.laps = [self.laps[1], Some(lap)];
+            self.is_close |= lap <= CLOSE_LAP;
             self.caught_up = self.caught_up.max(self.mark.1);
             self.mark = (log_end, now);
+        }
+    }
+
+    /// How far the follower is behind, if its laps have stopped getting shorter. Otherwise it catches up by itself, and
+    /// the result is the longest duration.
+    pub(crate) fn stays_behind_by(&self, now: ActiveTime) -> Duration {
+        match self.laps {
+            [Some(earlier), Some(last)] if last * 4 >= earlier * 3 => {
+                last.max(now.saturating_sub(self.mark.1))
+            }
+            _ => Duration::MAX,
         }
     }
 

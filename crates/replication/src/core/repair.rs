@@ -148,15 +148,11 @@ mod tests {
     impl Follower {
         /// Broker 1 in the ISR. It follows broker 2 in epoch 3 by stream 7.
         fn in_sync() -> Follower {
-            let peer = |epoch| PeerView {
-                epoch: BrokerEpoch(epoch),
-                fenced: false,
-                shutting_down: false,
-                slow: false,
-            };
+            let peer = |epoch| PeerView { epoch: BrokerEpoch(epoch), ..PeerView::default() };
             let view = View {
                 own_epoch: Some(BrokerEpoch(11)),
                 brokers: [(BrokerId(1), peer(11)), (BrokerId(2), peer(12))].into(),
+                ..View::default()
             };
             let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
             let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

@@ -177,7 +177,7 @@ impl Replica {
             return Err(AppendFailure::NotEnoughReplicas { isr, min });
         }
         // In a hand-over this batch could not be acknowledged. A refusal lets its retry double nothing.
-        if self.acks_in_force(acks) == Acks::All && isr < min {
+        if self.acks_in_force(inner, acks) == Acks::All && isr < min {
             return Err(AppendFailure::NotLeader);
         }
         Ok(epoch)
@@ -291,9 +291,16 @@ impl Replica {
 
     /// What a caller that asked for `acks` must wait for. The caller holds the replica's lock, so a
     /// hand-over either sees an acknowledgement of acks=1 or prevents it.
-    fn acks_in_force(&self, acks: Acks) -> Acks {
-        let handing_over = self.shared.handing_over.load(Ordering::Relaxed);
-        if acks == Acks::Leader && handing_over { Acks::All } else { acks }
+    fn acks_in_force(&self, inner: &LockedReplica, acks: Acks) -> Acks {
+        if acks != Acks::Leader {
+            return acks;
+        }
+        // A slow leader whose ISR is too small keeps its leadership, and could commit nothing.
+        let can_commit =
+            || inner.core.others_maybe_in_sync().count() + 1 >= inner.core.isr_and_min().1;
+        let hands_over = self.shared.handing_over.load(Ordering::Relaxed)
+            || (self.shared.is_slow.load(Ordering::Relaxed) && can_commit());
+        if hands_over { Acks::All } else { acks }
     }
 
     async fn wait_as_leader(
@@ -308,7 +315,7 @@ impl Replica {
         loop {
             let woken = {
                 let mut inner = self.lock();
-                let acks = self.acks_in_force(acks);
+                let acks = self.acks_in_force(&inner, acks);
                 if inner.acknowledge(needed, epoch, acks)? {
                     return Ok(());
                 }
@@ -321,7 +328,7 @@ impl Replica {
             }
             let mut inner = self.lock();
             if deadline <= next_check {
-                let acks = self.acks_in_force(acks);
+                let acks = self.acks_in_force(&inner, acks);
                 let in_time = inner.acknowledge(needed, epoch, acks)?;
                 return if in_time { Ok(()) } else { Err(inner.timed_out(acks)) };
             }

@@ -61,9 +61,10 @@ impl LockedReplica {
         stream.closed.is_cancelled() && self.has_stream(stream.peer)
     }
 
-    /// The limits on traffic to a follower; none for an ISR member.
+    /// The limits on traffic to a follower; none for an ISR member, or for a sick follower that must stay close.
     fn limits(&self, follower: BrokerId) -> Option<AppliedLimits> {
-        AppliedLimits::of(&self.throttled, follower).filter(|_| !self.core.is_in_sync(follower))
+        AppliedLimits::of(&self.throttled, follower)
+            .filter(|_| !self.core.is_in_sync(follower) && !self.core.keeps_close(follower))
     }
 
     /// Changes a draining route to `Follow` if everything sent is acknowledged. True if it did.
@@ -331,10 +332,10 @@ mod tests {
 
     /// A replica that leads an empty partition.
     fn leader(Replicas(shared): &Replicas) -> Arc<Replica> {
-        let peer =
-            PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
+        let peer = PeerView { epoch: BROKER_EPOCH, ..PeerView::default() };
         let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
-        *shared.view.write() = Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers });
+        *shared.view.write() =
+            Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers, ..View::default() });
         let assigned = AssignedReplica {
             id: PartitionId { topic: TopicId(Uuid([5; 16])), index: 0 },
             topic: TopicName::new("t").unwrap(),
@@ -347,6 +348,8 @@ mod tests {
                 partition_epoch: PartitionEpoch(0),
                 replicas: vec![LEADER, FOLLOWER],
                 isr: vec![LEADER, FOLLOWER],
+                adding: Vec::new(),
+                removing: Vec::new(),
                 elr: Vec::new(),
                 min_isr: 2,
                 confirm_fsync: false,

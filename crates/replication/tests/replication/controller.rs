@@ -78,6 +78,8 @@ impl Partition {
                 partition_epoch,
                 replicas: self.replicas.clone(),
                 isr: self.isr.clone(),
+                adding: Vec::new(),
+                removing: Vec::new(),
                 elr: Vec::new(),
                 min_isr: self.min_isr,
                 confirm_fsync: false,
@@ -119,6 +121,7 @@ impl Image {
             let view = ClusterView {
                 own_epoch: Some(self.brokers[id].epoch),
                 brokers: self.brokers.clone(),
+                ..ClusterView::default()
             };
             let partitions = self.partitions.iter();
             let assignments = partitions.filter_map(|(p, state)| state.assignment(*p, *id));
@@ -176,12 +179,8 @@ impl Controller {
     }
 
     pub fn register(&self, broker: BrokerId, replicas: Replicas) {
-        let view = PeerView {
-            epoch: BrokerEpoch(100 + i64::from(broker.get())),
-            fenced: false,
-            shutting_down: false,
-            slow: false,
-        };
+        let view =
+            PeerView { epoch: BrokerEpoch(100 + i64::from(broker.get())), ..PeerView::default() };
         self.change(|image| {
             image.brokers.insert(broker, view);
             image.listeners.insert(broker, replicas);

@@ -166,3 +166,36 @@ fn the_only_replica_commits_what_it_took_before_a_hand_over_and_takes_no_more() 
         assert_eq!(values(&cluster.on_disk(1, 0)), ["first", "second"]);
     });
 }
+
+#[test]
+fn acks_one_waits_for_the_isr_only_while_its_leader_is_slow() {
+    run(async {
+        let cluster = led_by_broker_1().await;
+        let deadline = Instant::now() + Duration::from_secs(30);
+        cluster.broker(1).replicas.prepare_slow_hand_over(deadline).await;
+        cluster.hold(2, 1);
+        let leader = cluster.replica(1, 0);
+        let (appended, epoch) =
+            leader.append(batch(b"second"), Acks::Leader, PreviousBatch::Unknown).unwrap();
+        let is_durable = || (leader.log().bounds().durable_end == end_of(&appended)).then_some(());
+        until("the batch to be durable on the leader", is_durable).await;
+        let waiting = leader.wait_committed(appended.last, epoch, Acks::Leader, deadline);
+        assert!(futures::poll!(pin!(waiting)).is_pending());
+        cluster.broker(1).replicas.end_slow_hand_over();
+        cluster.produce(1, 0, batch(b"third"), Acks::Leader).await.unwrap();
+    });
+}
+
+#[test]
+fn a_slow_leader_that_keeps_its_leadership_refuses_no_batch() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 2).await;
+        cluster.hold(2, 1);
+        cluster.create(0, &[1], &[1], 1).await;
+        cluster.create(1, &[1, 2], &[1], 2).await;
+        let deadline = Instant::now() + Duration::from_secs(30);
+        cluster.broker(1).replicas.prepare_slow_hand_over(deadline).await;
+        cluster.produce(1, 0, batch(b"only replica"), Acks::All).await.unwrap();
+        cluster.produce(1, 1, batch(b"only member"), Acks::Leader).await.unwrap();
+    });
+}

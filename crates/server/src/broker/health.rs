@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::may_stop;
 use crate::http::{Health, MetricsFormat};
 use millrace_data_path::node::Node;
+use millrace_data_path::node::slow_state::SlowState;
 use millrace_data_path::telemetry::metrics::to_text_format;
 
 /// How often a broker that catches up looks at the ISRs. Looking at each change of the metadata
@@ -99,18 +100,20 @@ impl NodeHealth {
         let Some(broker) = self.node.broker.get() else {
             return Vec::new();
         };
-        let mut wrong = Vec::new();
+        let slow = SlowState::of(&self.node);
+        let mut wrong =
+            Vec::from_iter(slow.has_slow_network().then(|| "its network is slow".to_owned()));
         for directory in broker.store.directories() {
             let path = directory.path.display();
             match &directory.health {
-                DirectoryHealth::Healthy => {}
+                DirectoryHealth::Healthy if !slow.has_slow_disk(&directory) => {}
                 DirectoryHealth::Offline(why) => {
                     wrong.push(format!("log directory {path} has failed: {why}"));
                 }
                 DirectoryHealth::LowSpace => {
                     wrong.push(format!("little space is left in {path}, so it refuses records"));
                 }
-                DirectoryHealth::SlowSync => {
+                DirectoryHealth::Healthy | DirectoryHealth::SlowSync => {
                     wrong.push(format!("the disk under {path} takes long for every sync"));
                 }
             }
@@ -160,12 +163,15 @@ pub(super) async fn follow_catch_up(node: Arc<Node>) {
 }
 
 /// Whether waiting brings the replica back into the ISR. It does not without a leader, as when a
-/// whole cluster starts, or in a failed directory. A replica that a move adds was never there.
+/// whole cluster starts, in a failed directory, or for a slow broker that the ISR can spare. A replica that a
+/// move adds was never there.
 fn is_catching_up(image: &Image, broker: BrokerId, id: PartitionId) -> bool {
     image.partition(id).is_some_and(|partition| {
         let replica = image.broker(broker).zip(partition.directory(broker));
-        replica.is_some_and(|(own, directory)| own.has_online(directory))
-            && partition.leader.is_some()
+        let is_needed = || image.needs_replica(partition, image.min_insync_of(partition), broker);
+        replica.is_some_and(|(own, directory)| {
+            own.has_online(directory) && (!own.is_slow() || is_needed())
+        }) && partition.leader.is_some()
             && !partition.isr.contains(&broker)
             && !partition.adding.contains(&broker)
     })

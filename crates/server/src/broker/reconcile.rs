@@ -156,7 +156,7 @@ impl Reconciler {
         let placement =
             ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
         broker.coordinators.queues.update_settings(&config, image, delta);
-        self.update_replicas(delta, placement, cluster_view(image, own_epoch));
+        self.update_replicas(delta, placement, cluster_view(image, own_epoch, &config));
         broker.coordinators.update(&config, image, delta);
         self.node.metrics.cluster_changed(delta, self.node.host.clock.now());
     }
@@ -350,16 +350,21 @@ fn broker_configs_changed(delta: &Delta, id: BrokerId) -> bool {
     delta.configs.contains(&Resource::broker(id)) || delta.configs.contains(&Resource::cluster())
 }
 
-fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>) -> ClusterView {
+fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>, config: &Config) -> ClusterView {
+    let racks = Vec::from_iter(set_of(image.brokers().map(|broker| &broker.rack)));
     let peer = |broker: &Arc<millrace_metadata::Broker>| {
         let view = PeerView {
             epoch: broker.epoch,
             fenced: broker.fenced,
             shutting_down: broker.shutting_down,
-            slow: !broker.degraded.slow_sync.is_empty(),
+            slow: broker.is_slow(),
+            rack: racks.partition_point(|rack| **rack < broker.rack),
         };
         (broker.id, view)
     };
     let brokers = image.brokers().map(peer).collect();
-    ClusterView { own_epoch, brokers }
+    // A controller of 0.5.0 would let a broker stop while a sick replica is out of the ISR.
+    let isolates_sick_brokers = image.is_release_0_6_finalized()
+        && config.settings.get(broker::MILLRACE_SICK_BROKER_ISOLATION_ENABLE);
+    ClusterView { own_epoch, brokers, isolates_sick_brokers }
 }

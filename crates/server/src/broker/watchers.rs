@@ -59,8 +59,11 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     };
     let listed = store.clone();
     let list_logs = Box::new(move || logs_with_records(&listed));
-    let session =
-        node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe(), list_logs);
+    // The node owns the session, so a strong reference would keep both alive.
+    let measured = Arc::downgrade(node);
+    let measure = Box::new(move || measured.upgrade()?.broker().replicas.measure());
+    let reconciled = node.lifecycle.reconciled.subscribe();
+    let session = node.quorum.start_session(registration, reconciled, list_logs, measure);
     let session = node.broker().session.get_or_init(|| Arc::new(session));
     // Directories may have failed before the session was set.
     let failed = store.directories().into_iter().filter(|directory| directory.offline().is_some());
@@ -70,6 +73,7 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     let reconciling = reconciler.run(session.state(), mark);
     node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciling);
     node.spawn("replaced copies", super::replaced_copies::run(node.clone()));
+    node.spawn("slowness", super::slowness::follow_verdicts(node.clone(), session.clone()));
     node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone()));
     node.spawn("registration", log_registration_refusals(session.state()));

@@ -1,17 +1,36 @@
 //! Times the sync of one byte, to tell a slow disk from a large group commit.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
+use millrace_model::sickness::SyncTime;
+use tokio::time::Instant;
 
 use super::Directory;
 use crate::names::SOUND;
 
 impl Directory {
-    /// Starts a probe beside the writer, and gives its time to the directory's health.
-    pub(super) fn probe_sync(&self) {
+    /// How long a small sync takes. The call also starts the next reading, if one is due.
+    pub(crate) fn sync_time(&self) -> Option<SyncTime> {
+        let (wait, committed_at) = self.sync_health.lock().latest_commit()?;
+        let now = self.context.host.clock.now();
+        let needs_probe = self.sync_times.lock().read(wait, committed_at, now);
+        if needs_probe {
+            let sync_times = self.sync_times.clone();
+            self.probe_sync(move |took, now| sync_times.lock().probed(took, now));
+        }
+        let (time, is_conclusive) = self.sync_times.lock().median(now)?;
+        Some(SyncTime { directory: self.id, time, is_conclusive })
+    }
+
+    /// Starts a probe beside the writer. `report` gets its duration, or `None` if it failed, and the time of its end.
+    pub(super) fn probe_sync(
+        &self,
+        report: impl FnOnce(Option<Duration>, Instant) + Send + 'static,
+    ) {
         let host = self.context.host.clone();
         let root = self.context.folder(&self.path);
-        let sync_health = self.sync_health.clone();
         // The byte exists since the start, so its sync waits for no commit of the journal.
         let probe = move || {
             let file = root.open(SOUND, OpenMode::ReadWrite)?;
@@ -22,7 +41,7 @@ impl Directory {
             let began = host.clock.now();
             let synced = host.tasks.blocking(probe).await;
             let now = host.clock.now();
-            sync_health.lock().probed(synced.ok().map(|()| now - began), now);
+            report(synced.ok().map(|()| now - began), now);
         });
     }
 }

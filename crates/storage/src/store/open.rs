@@ -301,6 +301,7 @@ fn lock_directory(
         very_low: AtomicBool::new(false),
         reported: Mutex::default(),
         sync_health: Arc::default(),
+        sync_times: Arc::default(),
         sync_waits: Arc::default(),
         total_bytes: AtomicU64::new(0),
         free_bytes: AtomicU64::new(u64::MAX),

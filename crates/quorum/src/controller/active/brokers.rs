@@ -52,7 +52,8 @@ impl ActiveController<'_> {
             SessionRequest::Heartbeat(beat, answer) => {
                 let is_undecided = self.has_queued_heartbeat(beat.id);
                 let image = self.member.images.borrow();
-                let mut reply = decide::heartbeat_reply(&image, &beat);
+                let mut reply =
+                    decide::heartbeat_reply(&image, &self.sessions, &beat, self.clock.now());
                 if let Ok(reply) = &mut reply {
                     // An earlier heartbeat may still unfence the broker.
                     reply.should_stop &= !is_undecided;

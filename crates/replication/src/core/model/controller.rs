@@ -61,14 +61,9 @@ impl Image {
 
     /// The brokers, for one that has this broker epoch.
     pub(super) fn view(&self, own_epoch: BrokerEpoch) -> View {
-        let peer = |&Broker { epoch, fenced }| PeerView {
-            epoch,
-            fenced,
-            shutting_down: false,
-            slow: false,
-        };
+        let peer = |&Broker { epoch, fenced }| PeerView { epoch, fenced, ..PeerView::default() };
         let brokers = self.replicas().into_iter().zip(self.brokers.iter().map(peer));
-        View { own_epoch: Some(own_epoch), brokers: brokers.collect() }
+        View { own_epoch: Some(own_epoch), brokers: brokers.collect(), ..View::default() }
     }
 
     pub(super) fn assignment(&self, me: BrokerId) -> Assignment {
@@ -88,6 +83,8 @@ impl Image {
             partition_epoch,
             replicas: self.replicas(),
             isr: self.isr.clone(),
+            adding: Vec::new(),
+            removing: Vec::new(),
             elr: self.elr.clone(),
             min_isr,
             confirm_fsync: false,

@@ -26,6 +26,8 @@ pub(super) struct Setup {
     pub(super) tiers: bool,
     /// Whether one node may start with an older or shorter log.
     pub(super) has_wrong_node: bool,
+    /// Whether leaders take followers for hung or overloaded, rightly or not.
+    pub(super) stalls: bool,
 }
 
 impl Setup {
@@ -41,6 +43,7 @@ impl Setup {
             sleeps: false,
             tiers: false,
             has_wrong_node: false,
+            stalls: false,
         }
     }
 

@@ -147,6 +147,9 @@ impl World {
         if self.below(20) == 0 {
             return self.act(Action::Unfence, id);
         }
+        if self.setup.stalls && self.below(6) == 0 {
+            return self.survey(id);
+        }
         if self.setup.tiers && self.below(8) == 0 {
             self.upload_or_trim(id);
             return invariants::check(self);
@@ -251,7 +254,8 @@ impl World {
         if self.setup.damages && image.brokers[id].epoch != self.nodes[id].epoch {
             return;
         }
-        let view = image.view(self.nodes[id].epoch);
+        let mut view = image.view(self.nodes[id].epoch);
+        view.isolates_sick_brokers = self.setup.stalls;
         let part = image.assignment(me);
         self.with_core(id, |core, disk, now, fx| core.set_view(Arc::new(view), disk, now, fx));
         let tier = self.tier_seen_by(id);

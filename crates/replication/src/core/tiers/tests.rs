@@ -49,8 +49,12 @@ fn tier(start: i64, end: i64) -> Tier {
 }
 
 fn assigned(log: &Records, tier: Option<Tier>, assignment: Assignment) -> (Core, Effects) {
-    let peer = PeerView { epoch: BrokerEpoch(7), fenced: false, shutting_down: false, slow: false };
-    let view = View { own_epoch: Some(peer.epoch), brokers: [(ME, peer), (PEER, peer)].into() };
+    let peer = PeerView { epoch: BrokerEpoch(7), ..PeerView::default() };
+    let view = View {
+        own_epoch: Some(peer.epoch),
+        brokers: [(ME, peer), (PEER, peer)].into(),
+        ..View::default()
+    };
     let id = PartitionId { topic: TopicId::default(), index: 0 };
     let mut core = Core::new(id, ME, Rules::default(), Arc::new(view));
     let mut fx = Effects::default();

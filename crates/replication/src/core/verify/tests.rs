@@ -67,9 +67,9 @@ fn matched(epoch: i32, end: i64, last_epoch: i32) -> Option<Matched> {
 }
 
 fn assigned(me: BrokerId, log: &Records, assignment: Assignment, fx: &mut Effects) -> Core {
-    let peer = PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
+    let peer = PeerView { epoch: BROKER_EPOCH, ..PeerView::default() };
     let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
-    let view = View { own_epoch: Some(BROKER_EPOCH), brokers };
+    let view = View { own_epoch: Some(BROKER_EPOCH), brokers, ..View::default() };
     let id = PartitionId { topic: TopicId::default(), index: 0 };
     let mut core = Core::new(id, me, Rules::default(), Arc::new(view));
     core.opened(log, Offset(log.high_watermark), NOW, fx);

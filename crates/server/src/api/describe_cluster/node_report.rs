@@ -5,16 +5,18 @@ use millrace_model::set_of;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
 use millrace_protocol::report::{
-    BudgetReport, LossReport, OpenErasureReport, SetAsideReport, StrayReport,
+    BudgetReport, LossReport, OpenErasureReport, SetAsideReport, SlownessReport, StrayReport,
 };
 use millrace_storage::{DirectoryHealth, Loss, Store, Stray};
 
 use millrace_data_path::node::Node;
+use millrace_data_path::node::slow_state::SlowState;
 use millrace_partition::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.
 pub fn fields(node: &Node) -> TaggedFields {
-    let mut fields = report::answer(&of_itself(node));
+    let slow = SlowState::of(node);
+    let mut fields = report::answer(&of_itself(node, &slow));
     let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
     let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
     report::add_fencings(&mut fields, fencings.collect());
@@ -39,6 +41,15 @@ pub fn fields(node: &Node) -> TaggedFields {
         ordered_ms: order.ordered_at.get(),
     });
     report::add_erasures(&mut fields, open.collect());
+    if let Some(slowness) = slow.verdict.slowness {
+        let evidence = SlownessReport {
+            is_network: slow.has_slow_network(),
+            time_us: capped(slowness.time.as_micros()),
+            usual_us: capped(slowness.usual.as_micros()),
+            has_recovered: slow.verdict.has_recovered,
+        };
+        report::add_slowness(&mut fields, &evidence);
+    }
     report::add_budgets(&mut fields, budgets(node));
     fields
 }
@@ -82,7 +93,7 @@ fn stray(stray: &Stray) -> StrayReport {
     }
 }
 
-fn of_itself(node: &Node) -> NodeReport {
+fn of_itself(node: &Node, slow: &SlowState) -> NodeReport {
     let store = node.broker.get().map(|broker| &broker.store);
     let damaged = node.broker.get().map(|broker| broker.damaged_replicas(&broker.store.scrubbed()));
     NodeReport {
@@ -90,7 +101,7 @@ fn of_itself(node: &Node) -> NodeReport {
         lacks_controller: !node.quorum.has_controller(),
         topic_count: capped(node.image().topic_count()),
         damaged_replicas: damaged.map_or(0, capped),
-        directories: store.map(directories).unwrap_or_default(),
+        directories: store.map(|store| directories(store, slow)).unwrap_or_default(),
         certificates: node.tls.certificates(),
     }
 }
@@ -109,12 +120,12 @@ fn keys(node: &Node, master: Vec<(String, i64)>) -> KeysReport {
     KeysReport { loaded, fingerprints, needed: Vec::from_iter(needed), problem }
 }
 
-fn directories(store: &Store) -> Vec<DirectoryReport> {
+fn directories(store: &Store, slow: &SlowState) -> Vec<DirectoryReport> {
     let reports = store.directories().into_iter().map(|directory| DirectoryReport {
         path: directory.path.display().to_string(),
         failure: directory.offline().cloned(),
         is_full: directory.health == DirectoryHealth::LowSpace,
-        is_slow: directory.health == DirectoryHealth::SlowSync,
+        is_slow: slow.has_slow_disk(&directory),
         sync_ms: store.median_sync_wait(directory.id).map_or(0, |wait| capped(wait.as_millis())),
     });
     reports.collect()

@@ -8,7 +8,6 @@ use millrace_config::{Config, configs_of};
 use millrace_host::Mutex;
 use millrace_metadata::internal_topics::is_internal;
 use millrace_metadata::{Image, Partition, Recovery, Resource, SharedState, UNASSIGNED_DIRECTORY};
-use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
 use millrace_replication::{
@@ -76,11 +75,10 @@ impl ImagePlacement {
         let Some((directory, own)) = directory.zip(self.image.broker(self.me)) else {
             return false;
         };
-        let is_small = state.isr.len() < min_insync.max(MIN_HEALTHY_ISR);
         own.is_active()
             && (!state.has_unverified_leader() || state.elr.contains(&self.me))
             && own.has_online(directory)
-            && (is_small || own.degraded.slow_sync.is_empty())
+            && (!own.is_slow() || self.image.needs_replica(state, min_insync, self.me))
     }
 
     fn assignment(&self, partition: &Partition, durability: Durability) -> Assignment {
@@ -98,6 +96,8 @@ impl ImagePlacement {
             partition_epoch,
             replicas: partition.replicas.clone(),
             isr: partition.isr.clone(),
+            adding: partition.adding.clone(),
+            removing: partition.removing.clone(),
             elr: partition.elr.clone(),
             min_isr: self.image.min_insync_of(partition),
             confirm_fsync: durability == Durability::Fsync

@@ -1,8 +1,10 @@
 //! Metrics of the log directories, of compaction and of the search for damage.
 
+use millrace_model::sickness::{SlowPart, Slowness};
 use millrace_storage::{DirectoryHealth, DirectoryState, StoreMetrics};
 
 use millrace_data_path::node::Node;
+use millrace_data_path::node::slow_state::SlowState;
 use millrace_data_path::telemetry::metrics::{Page, catalog};
 
 pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
@@ -28,7 +30,21 @@ pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
         page.histogram(catalog::LOG_SYNC_SECONDS, &[&path], &directory.sync_waits);
     }
     let directories = node.broker.get().map(|broker| broker.store.directories());
-    write_health(&directories.unwrap_or_default(), page);
+    let directories = directories.unwrap_or_default();
+    write_health(&directories, page);
+    write_slowness(&SlowState::of(node), &directories, page);
+}
+
+fn write_slowness(slow: &SlowState, directories: &[DirectoryState], page: &mut Page) {
+    let count = directories.iter().filter(|directory| slow.has_slow_disk(directory)).count();
+    page.set(catalog::LOG_DIRECTORIES_SLOW, count);
+    for (part, name) in [(SlowPart::Disk, "disk"), (SlowPart::Network, "network")] {
+        let evidence = slow.verdict.slowness.filter(|slowness| slowness.part == part);
+        let times = evidence.map(|Slowness { time, usual, .. }| (time, usual));
+        let (time, usual) = times.unwrap_or_default();
+        page.add(catalog::SLOWNESS_SECONDS, &[&name], time.as_secs_f64());
+        page.add(catalog::SLOWNESS_USUAL_SECONDS, &[&name], usual.as_secs_f64());
+    }
 }
 
 fn write_health(directories: &[DirectoryState], page: &mut Page) {
@@ -36,7 +52,6 @@ fn write_health(directories: &[DirectoryState], page: &mut Page) {
     let least_free = directories.iter().map(|directory| directory.free_bytes).min();
     page.set(catalog::LOG_DIRECTORY_LEAST_FREE_BYTES, least_free.unwrap_or(0));
     page.set(catalog::LOG_DIRECTORIES_FULL, count(DirectoryHealth::LowSpace));
-    page.set(catalog::LOG_DIRECTORIES_SLOW, count(DirectoryHealth::SlowSync));
     page.set(
         catalog::LOG_DIRECTORIES_OFFLINE,
         directories.iter().filter_map(|directory| directory.offline()).count(),

@@ -56,6 +56,9 @@ fn write_replication(replicas: &Replicas, page: &mut Page) {
     page.set(catalog::ISR_SHRINKS, metrics.isr_shrinks.load(Relaxed));
     page.set(catalog::ISR_EXPANDS, metrics.isr_expands.load(Relaxed));
     page.set(catalog::FAILED_ISR_UPDATES, metrics.failed_isr_updates.load(Relaxed));
+    for (follower, count) in metrics.follower_hangs.lock().iter() {
+        page.add(catalog::FOLLOWER_HANGS, &[follower], *count);
+    }
     for (direction, bytes) in [("in", &metrics.received), ("out", &metrics.sent)] {
         page.add(catalog::REPLICATED_BYTES, &[&direction], bytes.all.load(Relaxed));
         page.add(catalog::REASSIGNED_BYTES, &[&direction], bytes.reassignment.load(Relaxed));

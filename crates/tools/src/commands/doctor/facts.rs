@@ -9,7 +9,7 @@ use millrace_command_support::mirror_notes::{GroupStatus, Risk, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
     BudgetReport, DirectoryReport, FencingReport, KeysReport, LossReport, NodeReport,
-    OpenErasureReport, RebalanceReport, SetAsideReport, TierReport,
+    OpenErasureReport, RebalanceReport, SetAsideReport, SlownessReport, TierReport,
 };
 
 /// The names of the settings that are gathered.
@@ -125,6 +125,8 @@ pub struct Broker {
     pub losses: Vec<LossReport>,
     /// The open erasures that it knows.
     pub erasures: Vec<OpenErasureReport>,
+    /// The evidence, if the controller has found it slow by comparison.
+    pub slowness: Option<SlownessReport>,
     /// Its budgets of memory and open files.
     pub budgets: Vec<BudgetReport>,
     pub clock: Option<Clock>,

@@ -31,6 +31,7 @@ pub enum Check {
     DiskFailed,
     DiskFull,
     DiskSlow,
+    NetworkSlow,
     Budget,
     LostRecords,
     DamagedData,

@@ -26,6 +26,7 @@ pub enum Fault<'a> {
     DiskFull(&'a str),
     DiskNearlyFull(&'a str),
     DiskSlow(&'a str),
+    NetworkSlow,
     Damaged,
     /// A replica could lead, but waits to be compared with one whose broker is down.
     Unverified,
@@ -90,6 +91,8 @@ pub fn faults_of(facts: &Facts, id: BrokerId) -> Vec<Fault<'_>> {
     faults.extend(
         broker.directories.iter().filter_map(|(path, directory)| disk_fault(path, directory)),
     );
+    let has_slow_network = broker.slowness.as_ref().is_some_and(|slowness| slowness.is_network);
+    faults.extend(has_slow_network.then_some(Fault::NetworkSlow));
     faults.extend(is_damaged.then_some(Fault::Damaged));
     faults
 }

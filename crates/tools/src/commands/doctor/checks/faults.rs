@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millrace_client::TopicPartition;
 use millrace_command_support::explanation::quoted;
 use millrace_model::{BrokerId, set_of};
+use millrace_protocol::report::SlownessReport;
 use serde_json::json;
 
 use super::causes::{Fault, Impact, trace};
@@ -41,6 +42,7 @@ impl Case<'_> {
             Fault::DiskFailed(path) => self.failed(path),
             Fault::DiskFull(path) | Fault::DiskNearlyFull(path) => self.full(path),
             Fault::DiskSlow(path) => self.slow(path),
+            Fault::NetworkSlow => self.slow_network(),
             Fault::Damaged => self.damaged(),
             Fault::Unverified => self.unverified(),
             Fault::Idle => self.idle(),
@@ -134,7 +136,16 @@ impl Case<'_> {
 
     fn slow(&self, path: &str) -> Finding {
         let (place, Directory { state, .. }) = self.directory(path);
-        let finding = Check::DiskSlow.warning(if state.is_slow {
+        let evidence = self.slowness().filter(|slowness| state.is_slow && !slowness.is_network);
+        let finding = Check::DiskSlow.warning(if let Some(slowness) = evidence {
+            let time = milliseconds(slowness.time_us);
+            let usual = milliseconds(slowness.usual_us);
+            describe_slowness(
+                &place,
+                &format!("{time} for a sync, against {usual} on the other brokers"),
+                slowness,
+            )
+        } else if state.is_slow {
             format!("{place} is so slow that the broker hands leadership to other brokers")
         } else {
             format!("{place} is slow: records wait {} ms for a sync (median)", state.sync_ms)
@@ -143,6 +154,28 @@ impl Case<'_> {
             "on the broker's machine, check for other load on the disk, and for disk errors";
         let finding = finding.step(advice, ["iostat -x 1 5; dmesg | tail".to_owned()]);
         self.offer_drain(finding, "if the disk stays slow")
+    }
+
+    fn slow_network(&self) -> Finding {
+        let slowness = self.slowness().cloned().unwrap_or_default();
+        let time = milliseconds(slowness.time_us);
+        let usual = milliseconds(slowness.usual_us);
+        let place = format!("the network of broker {}", self.id);
+        let problem = describe_slowness(
+            &place,
+            &format!("{time} for a round trip, against {usual} before"),
+            &slowness,
+        );
+        let advice = "on the broker's machine, check for other traffic, and for dropped packets";
+        let finding = Check::NetworkSlow
+            .warning(problem)
+            .step(advice, ["ip -s link; ss -ti".to_owned()])
+            .step("if the longer round trip is intended, restart the broker, so that it counts as usual", []);
+        self.offer_drain(finding, "if the network stays slow")
+    }
+
+    fn slowness(&self) -> Option<&SlownessReport> {
+        self.facts.brokers[&self.id].slowness.as_ref()
     }
 
     fn damaged(&self) -> Finding {
@@ -294,4 +327,16 @@ impl Case<'_> {
         let place = format!("log directory {path} of broker {}", self.id);
         (place, &self.facts.brokers[&self.id].directories[path])
     }
+}
+
+fn describe_slowness(place: &str, evidence: &str, slowness: &SlownessReport) -> String {
+    if slowness.has_recovered {
+        format!("{place} was slow ({evidence}); the broker returns by itself if it stays healthy")
+    } else {
+        format!("{place} is slow ({evidence}), so the broker hands leadership to other brokers")
+    }
+}
+
+fn milliseconds(microseconds: u32) -> String {
+    format!("{:.1} ms", f64::from(microseconds) / 1000.0)
 }

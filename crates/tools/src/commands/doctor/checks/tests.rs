@@ -4,6 +4,7 @@ mod mirrors;
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
+use millrace_protocol::report::SlownessReport;
 use millrace_protocol::report::{
     FencingReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport, TierProblem,
     TierProblemReport, TierReport,
@@ -178,6 +179,36 @@ fn a_disk_is_found_before_the_broker_gives_it_up() {
             disk.total_bytes = 1_000;
             disk.free_bytes = free_bytes;
             disk.state.sync_ms = sync_ms;
+        });
+    }
+}
+
+#[test]
+fn a_slow_broker_is_named_with_the_evidence() {
+    for (is_network, has_recovered, expected, words) in [
+        (
+            false,
+            false,
+            "Warning disk-slow",
+            "is slow (20.0 ms for a sync, against 1.2 ms on the other",
+        ),
+        (
+            true,
+            false,
+            "Warning network-slow",
+            "broker 1 is slow (20.0 ms for a round trip, against 1.2",
+        ),
+        (true, true, "Warning network-slow", "returns by itself"),
+    ] {
+        check(expected, words, |facts| {
+            let slow = broker(facts, 1);
+            slow.directories.entry("/data".into()).or_default().state.is_slow = !is_network;
+            slow.slowness = Some(SlownessReport {
+                is_network,
+                time_us: 20_000,
+                usual_us: 1_200,
+                has_recovered,
+            });
         });
     }
 }

@@ -213,6 +213,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         set_aside: report::read_set_aside(&cluster.unknown_tagged_fields),
         losses: report::read_losses(&cluster.unknown_tagged_fields),
         erasures: report::read_erasures(&cluster.unknown_tagged_fields),
+        slowness: report::read_slowness(&cluster.unknown_tagged_fields),
         budgets: report::read_budgets(&cluster.unknown_tagged_fields),
         clock: *clock,
         directories,
