@@ -71,6 +71,8 @@ pub struct HealthVerdict {
     pub slowness: Option<Slowness>,
     /// The broker is quick again, and waits for the end of its healthy period.
     pub has_recovered: bool,
+    /// Some slow broker of the cluster could not rejoin its ISRs within seconds.
+    pub has_laggard: bool,
 }
 
 /// What a broker has measured.
@@ -82,6 +84,10 @@ pub struct Measurements {
     pub slow_links: Vec<SlowLink>,
     /// The number of other links that were measured lately.
     pub quick_links: u32,
+    /// The most by which one of those other links exceeds its usual round trip. On a busy machine, all links do.
+    pub quick_link_delay: Duration,
+    /// Whether a slow follower is outside an ISR, and could not return within seconds.
+    pub has_laggard: bool,
 }
 
 /// How long a small sync takes in a log directory.

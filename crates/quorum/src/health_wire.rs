@@ -27,6 +27,8 @@ pub(crate) fn encode_measurements(measured: &Measurements) -> wire::Measurements
         syncs: measured.syncs.iter().map(sync).collect(),
         slow_links: measured.slow_links.iter().map(link).collect(),
         quick_links: measured.quick_links,
+        has_laggard: measured.has_laggard,
+        quick_link_delay_us: encode_micros(measured.quick_link_delay),
     }
 }
 
@@ -49,6 +51,8 @@ pub(crate) fn decode_measurements(
         syncs: measured.syncs.iter().map(sync).collect::<Result<_, Malformed>>()?,
         slow_links: measured.slow_links.iter().map(link).collect(),
         quick_links: measured.quick_links,
+        has_laggard: measured.has_laggard,
+        quick_link_delay: decode_micros(measured.quick_link_delay_us),
     })
 }
 
@@ -68,6 +72,7 @@ pub(crate) fn encode_state(
         hands_over: health.hands_over,
         slowness: health.slowness.map(encode_slowness),
         has_recovered: health.has_recovered,
+        has_laggard: health.has_laggard,
     }
 }
 
@@ -85,7 +90,12 @@ pub(crate) fn decode_verdict(state: &wire::BrokerState) -> HealthVerdict {
         time: decode_micros(slowness.time_us),
         usual: decode_micros(slowness.usual_us),
     });
-    HealthVerdict { hands_over: state.hands_over, slowness, has_recovered: state.has_recovered }
+    HealthVerdict {
+        hands_over: state.hands_over,
+        slowness,
+        has_recovered: state.has_recovered,
+        has_laggard: state.has_laggard,
+    }
 }
 
 fn encode_micros(time: Duration) -> u32 {

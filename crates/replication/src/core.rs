@@ -35,13 +35,13 @@ mod snapshot;
 mod tiers;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, LeaderEpoch, Matched, Offset, PartitionEpoch,
-    PartitionId, Tier,
+    BrokerEpoch, BrokerId, DirectoryId, IS_DEVELOPMENT_BUILD, LeaderEpoch, Matched, Offset,
+    PartitionEpoch, PartitionId, Tier,
 };
 
 pub use dormancy::{CarriedOver, Comparison, DormantLog, FollowerRow, PendingAdditions};
@@ -129,7 +129,7 @@ pub struct PeerView {
     pub fenced: bool,
     /// Whether the broker is in a controlled shutdown.
     pub shutting_down: bool,
-    /// Whether one of its disks or its network is slow. It joins only an ISR that needs it.
+    /// Whether one of its disks or its network is slow.
     pub slow: bool,
     /// Brokers with the same number are in the same rack.
     pub rack: usize,
@@ -142,6 +142,8 @@ pub struct View {
     pub own_epoch: Option<BrokerEpoch>,
     /// All brokers of the image.
     pub brokers: BTreeMap<BrokerId, PeerView>,
+    /// The log directories of all brokers that are recorded as slow.
+    pub slow_directories: BTreeSet<DirectoryId>,
     /// Whether leaders give up followers that hang, and keep sick followers close (REPL-35 and REPL-39).
     pub isolates_sick_brokers: bool,
 }
@@ -183,6 +185,8 @@ pub struct Leadership {
     pub partition_epoch: PartitionEpoch,
     /// Every replica, this one included.
     pub replicas: Vec<BrokerId>,
+    /// The log directory of each replica; `None` while its broker has yet to choose one.
+    pub directories: Vec<Option<DirectoryId>>,
     /// The committed ISR.
     pub isr: Vec<BrokerId>,
     /// The replicas that a reassignment adds.

@@ -240,6 +240,7 @@ impl Replicas {
             Vec::from_iter(brokers.filter(|id| former.brokers.get(id) != view.brokers.get(id)));
         let concerns_all = former.own_epoch != view.own_epoch
             || former.isolates_sick_brokers != view.isolates_sick_brokers
+            || former.slow_directories != view.slow_directories
             || changed.contains(&shared.node);
         let mut actions = Actions::default();
         for replica in shared.replicas() {
@@ -435,8 +436,8 @@ impl Replicas {
         let shared = &self.0;
         let is_enabled = shared.view.read().isolates_sick_brokers;
         is_enabled.then(|| {
-            let (slow_links, quick_links) = shared.follower_brokers.lock().links(shared.uptime());
-            Measurements { syncs: shared.store.sync_times(), slow_links, quick_links }
+            let of_links = shared.follower_brokers.lock().measurements(shared.uptime());
+            Measurements { syncs: shared.store.sync_times(), ..of_links }
         })
     }
 

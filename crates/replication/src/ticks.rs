@@ -6,6 +6,7 @@ use std::time::Duration;
 use millrace_host::log_limited;
 use millrace_model::sickness::READING_INTERVAL;
 use millrace_model::{BrokerEpoch, BrokerId};
+use millrace_rpc::ChannelPurpose;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::core::{FollowerBrokers, Survey};
@@ -90,7 +91,7 @@ fn forget_followers(shared: &ReplicationContext) -> Survey {
 async fn probe(shared: Arc<ReplicationContext>, follower: BrokerId, epoch: BrokerEpoch) {
     loop {
         let began = shared.uptime();
-        let asking = remote_high_watermarks::ask(&shared, follower, &[]);
+        let asking = remote_high_watermarks::ask(&shared, follower, ChannelPurpose::Probe, &[]);
         let has_responded = matches!(tokio::time::timeout(PROBE_TIMEOUT, asking).await, Ok(Ok(_)));
         let now = shared.uptime();
         let round_trip = has_responded.then(|| now - began);

@@ -26,6 +26,8 @@ pub enum ChannelPurpose {
     Queues,
     /// Batches from disk for followers that lag.
     CatchUp,
+    /// Small requests that measure the round trip to a follower.
+    Probe,
 }
 
 impl ChannelPurpose {
@@ -35,7 +37,8 @@ impl ChannelPurpose {
             ChannelPurpose::Replication(_)
             | ChannelPurpose::Transactions
             | ChannelPurpose::Queues
-            | ChannelPurpose::CatchUp => PeerListener::Broker,
+            | ChannelPurpose::CatchUp
+            | ChannelPurpose::Probe => PeerListener::Broker,
         }
     }
 }

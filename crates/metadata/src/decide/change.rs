@@ -180,7 +180,7 @@ impl<'a> Change<'a> {
     }
 
     fn is_slow(&self, broker: BrokerId) -> bool {
-        self.image.degradation(broker, &self.next).slow_sync
+        self.image.is_slow_replica(&self.next, broker)
     }
 
     /// REPL-38: a slow member leaves the ISR if enough healthy members remain. A claimant stays, because it may have the

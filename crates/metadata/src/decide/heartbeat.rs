@@ -46,7 +46,7 @@ pub fn heartbeat(
     let should_stop = draft.next_state(sessions, beat, now);
     let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);
     let caught_up = beat.image_version >= registered_at;
-    let health = sessions.health_verdict(draft.broker(beat.id), now);
+    let health = sessions.health_verdict(&draft.image, draft.broker(beat.id), now);
     draft.finish(Ok(HeartbeatReply { caught_up, fenced, shutting_down, should_stop, health }))
 }
 

@@ -48,6 +48,6 @@ pub fn heartbeat_reply(
         fenced: broker.fenced,
         shutting_down: broker.shutting_down,
         should_stop: broker.fenced && beat.wants_shutdown,
-        health: sessions.health_verdict(broker, now),
+        health: sessions.health_verdict(image, broker, now),
     })
 }

@@ -7,6 +7,12 @@ use super::Image;
 use crate::partition::SharedState;
 
 impl Image {
+    /// Whether the directory of `broker`'s replica is recorded as slow.
+    pub fn is_slow_replica(&self, state: &SharedState, broker: BrokerId) -> bool {
+        self.broker(broker).is_some_and(|known| known.is_slow())
+            && self.degradation(broker, state).slow_sync
+    }
+
     /// Whether the replica of `broker` belongs in the ISR even if it is slow. A replica that a reassignment adds must
     /// prove in the ISR that it has all records.
     pub fn needs_replica(&self, state: &SharedState, min_insync: usize, broker: BrokerId) -> bool {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use millrace_model::limits::SLOW_REPORT_DELAY;
 use millrace_model::sickness::{
-    HealthVerdict, HealthyPeriod, Measurements, SlowLink, SlowPart, Slowness, is_slow, median,
+    HealthVerdict, HealthyPeriod, Measurements, SLOW_FACTOR, SlowLink, SlowPart, Slowness, is_slow,
+    median,
 };
 use millrace_model::{BrokerId, DirectoryId};
 
@@ -75,7 +76,12 @@ impl Sessions {
     }
 
     /// What the reply to a heartbeat tells the broker.
-    pub(crate) fn health_verdict(&self, broker: &Broker, now: Duration) -> HealthVerdict {
+    pub(crate) fn health_verdict(
+        &self,
+        image: &Image,
+        broker: &Broker,
+        now: Duration,
+    ) -> HealthVerdict {
         let is_recorded = broker.is_slow();
         let session = self.brokers.get(&broker.id).filter(|session| session.epoch == broker.epoch);
         let health = session.map(|session| &session.health);
@@ -84,6 +90,7 @@ impl Sessions {
             hands_over,
             slowness: health.filter(|_| hands_over).and_then(|health| health.evidence),
             has_recovered: is_recorded && health.is_some_and(|health| !health.is_sick),
+            has_laggard: self.all_measurements(image).any(|(_, measured)| measured.has_laggard),
         }
     }
 
@@ -139,9 +146,9 @@ impl Sessions {
     /// The directories of `broker` that are slow by comparison, and the evidence. A slow network makes all of them slow.
     fn compare(&self, image: &Image, broker: &Broker) -> Option<(Vec<DirectoryId>, Slowness)> {
         let own = self.measurements(broker.id)?;
-        let of_network = self.slow_network(image, broker.id);
-        let found = of_network.map(|evidence| (broker.directories.clone(), evidence));
-        let found = found.or_else(|| self.slow_disks(image, broker.id, own))?;
+        let of_network =
+            || Some((broker.directories.clone(), self.slow_network(image, broker.id)?));
+        let found = self.slow_disks(image, broker.id, own).or_else(of_network)?;
         (broker.is_slow() || self.stays_minority(image, broker.id)).then_some(found)
     }
 
@@ -165,6 +172,8 @@ impl Sessions {
 
     /// A slow link has two ends. The broker is to blame if it has more slow links than quick ones, and if that excess is
     /// greater than at the other end of one of its slow links.
+    ///
+    /// A round trip includes the wait for a core. So the link must also have grown five times as much as the quick links.
     fn slow_network(&self, image: &Image, id: BrokerId) -> Option<Slowness> {
         let excess = |broker: BrokerId| {
             let quick = self.measurements(broker).map_or(0, |measured| measured.quick_links);
@@ -173,7 +182,16 @@ impl Sessions {
         let links = self.slow_links_of(image, id);
         let own_excess = if links.is_empty() { 0 } else { excess(id) };
         let (_, link) = links.into_iter().find(|(peer, _)| own_excess > excess(*peer))?;
-        Some(Slowness { part: SlowPart::Network, time: link.time, usual: link.usual })
+        let with_quick =
+            self.all_measurements(image).filter(|(_, measured)| measured.quick_links > 0);
+        let common = median(with_quick.map(|(_, measured)| measured.quick_link_delay).collect());
+        let stands_out =
+            link.time.saturating_sub(link.usual) >= common.unwrap_or_default() * SLOW_FACTOR;
+        stands_out.then_some(Slowness {
+            part: SlowPart::Network,
+            time: link.time,
+            usual: link.usual,
+        })
     }
 
     /// The slow links of a broker by their other ends, whichever end has measured them.

@@ -20,6 +20,8 @@ struct Cluster {
     sync_ms: [u64; 4],
     /// Each link as its leader and its follower, and whether it is slow.
     links: Vec<(i32, i32, bool)>,
+    quick_link_delay: Duration,
+    has_laggard: bool,
     verdicts: [HealthVerdict; 4],
     /// Whether brokers confirm a hand-over once they are asked.
     confirms: bool,
@@ -35,6 +37,8 @@ impl Cluster {
             now: Duration::ZERO,
             sync_ms: [1; 4],
             links: Vec::new(),
+            quick_link_delay: Duration::ZERO,
+            has_laggard: false,
             verdicts: Default::default(),
             confirms: true,
             isolates: true,
@@ -58,6 +62,8 @@ impl Cluster {
                 .map(|link| SlowLink { peer: b(link.1), time: times.0, usual: times.1 })
                 .collect(),
             quick_links: quick.len() as u32,
+            quick_link_delay: self.quick_link_delay,
+            has_laggard: self.has_laggard && id == 1,
         }
     }
 
@@ -161,8 +167,11 @@ fn leaderships_move_when_the_slow_broker_is_prepared_or_has_taken_too_long() {
             time: Duration::from_millis(50),
             usual: Duration::from_millis(1),
         };
-        let asked =
-            HealthVerdict { hands_over: true, slowness: Some(evidence), has_recovered: false };
+        let asked = HealthVerdict {
+            hands_over: true,
+            slowness: Some(evidence),
+            ..HealthVerdict::default()
+        };
         assert_eq!(cluster.verdicts[..2], [asked, HealthVerdict::default()]);
         cluster.confirms = confirms;
         assert_eq!(cluster.run(patience_ms), [1]);
@@ -244,4 +253,23 @@ fn a_reassignment_completes_without_a_slow_replica_that_stays() {
     let adding = "1,2,3 isr 1,2,3 leader 1 min 2 slow 4";
     check(adding, "move 1,2,4", "1,2,4,3 isr 1,2,3 leader 1 epoch 0 adding 4 removing 3");
     check(adding, "move 1,2,4; join 4", "1,2,4 isr 1,2 leader 1 epoch 1");
+}
+
+#[test]
+fn no_network_is_slow_on_a_busy_machine_where_all_round_trips_grow() {
+    for (delay_ms, count) in [(10, 0), (3, 1)] {
+        let links = vec![(1, 2, false), (1, 3, true), (2, 3, true)];
+        let quick_link_delay = Duration::from_millis(delay_ms);
+        assert_eq!(Cluster { links, quick_link_delay, ..Cluster::three() }.run(5_000).len(), count);
+    }
+}
+
+#[test]
+fn every_broker_learns_that_a_slow_replica_is_far_behind() {
+    let mut cluster = Cluster::three();
+    for has_laggard in [true, false] {
+        cluster.has_laggard = has_laggard;
+        cluster.run(100);
+        assert_eq!(cluster.verdicts[1].has_laggard, has_laggard);
+    }
 }

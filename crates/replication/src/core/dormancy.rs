@@ -98,7 +98,7 @@ impl Leadership {
             let is_live = !peer.fenced && !peer.shutting_down;
             peer.epoch == row.broker_epoch
                 && is_live
-                && (!peer.slow || self.needs(row.broker, view))
+                && (!self.is_slow(row.broker, view) || self.needs(row.broker, view))
         });
         let is_outside = self.replicas.contains(&row.broker) && !self.isr.contains(&row.broker);
         if row.partition_epoch != self.partition_epoch

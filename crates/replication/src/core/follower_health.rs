@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::sickness::{
-    HealthyPeriod, READING_INTERVAL, READING_LIFETIME, Readings, SlowLink, is_slow,
+    HealthyPeriod, Measurements, READING_INTERVAL, READING_LIFETIME, Readings, SlowLink, is_slow,
 };
 use millrace_model::{BrokerEpoch, BrokerId};
 
@@ -29,11 +29,17 @@ const BUSY_BYTES_PER_SECOND: u64 = 10 << 20;
 /// The healthy period of a follower that has had no relapse.
 const FIRST_HEALTHY_PERIOD: Duration = Duration::from_secs(2);
 
-/// A sick follower is overloaded if it would need more seconds than this to catch up.
-const LONGEST_BACKLOG_SECONDS: u64 = 3;
+/// A sick follower is overloaded if it would need longer than this to catch up. The requests that producers have
+/// under way come on top.
+const LONGEST_BACKLOG: Duration = Duration::from_millis(2500);
 
 /// A smaller backlog is no overload. The follower's rate says nothing after a quiet time.
-const HARMLESS_BACKLOG_BYTES: u64 = 8 << 20;
+const HARMLESS_BACKLOG_BYTES: u64 = 4 << 20;
+
+/// A follower's disk has stopped if it takes twice as long for an acknowledgement as for the last one, within these bounds.
+/// A narrow disk needs seconds for one large commit.
+const SHORTEST_PATIENCE: Duration = Duration::from_secs(3);
+const LONGEST_PATIENCE: Duration = Duration::from_secs(12);
 
 /// The state of a follower broker, as far as it concerns each partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +48,8 @@ pub struct Condition {
     pub hangs: bool,
     /// The follower has hung, and its healthy period is not over.
     pub has_hung: bool,
+    /// The follower lacks records, and has acknowledged none for much longer than usual.
+    pub has_stopped: bool,
     /// The follower would need too long to catch up in the partitions whose ISRs it has left for being sick.
     pub is_overloaded: bool,
 }
@@ -61,8 +69,19 @@ pub struct Activity {
 #[derive(Debug, Default)]
 pub struct Survey {
     pub(super) conditions: BTreeMap<BrokerId, Condition>,
-    /// An entry for each follower that lacks records, with the bytes that count towards an overload.
-    pub(super) backlogs: BTreeMap<BrokerId, u64>,
+    /// An entry for each follower that lacks records, or has just acknowledged its last ones.
+    pub(super) backlogs: BTreeMap<BrokerId, Backlog>,
+    /// Whether a slow replica is outside an ISR, and could not return within seconds.
+    pub(super) has_laggard: bool,
+}
+
+/// The work of a follower broker in the partitions in which it is kept close.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    /// The bytes that it lacks.
+    pub(super) bytes: u64,
+    /// The bytes that it has acknowledged since the last tick.
+    pub(super) copied_bytes: u64,
 }
 
 /// All follower brokers of this broker. Times are since the start of replication.
@@ -70,6 +89,7 @@ pub struct Survey {
 pub struct FollowerBrokers {
     brokers: BTreeMap<BrokerId, FollowerBroker>,
     last_tick_at: Duration,
+    has_laggard: bool,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +98,14 @@ struct FollowerBroker {
     epoch: BrokerEpoch,
     /// `None` while the broker has no stream.
     activity: Option<Activity>,
-    bytes_per_second: u64,
+    sent_per_second: u64,
+    /// The rate at which the broker works off its backlog; 0 until that is known.
+    copied_per_second: u64,
+    /// For how long the broker has had a backlog without working any of it off.
+    copying_for: Duration,
+    /// For how long the broker has lacked records without acknowledging any, and how long that took the last time.
+    ack_gap: Duration,
+    last_ack_gap: Duration,
     /// `None` if the broker lacked no records at the last tick.
     backlog_bytes: Option<u64>,
     is_probed: bool,
@@ -117,6 +144,7 @@ impl FollowerBrokers {
             broker
                 .note_activity(streams.iter().find(|stream| stream.broker == *id).copied(), passed);
             broker.count_silence(length, now);
+            broker.count_gaps(length);
             if broker.hangs && !hung_before {
                 new_hangs.push((*id, broker.healthy_period.length()));
             }
@@ -128,8 +156,9 @@ impl FollowerBrokers {
     /// Ends a tick. Returns the brokers to probe; each needs a call of [`FollowerBrokers::probe_ended`].
     pub fn end_tick(&mut self, survey: &Survey, now: Duration) -> Vec<(BrokerId, BrokerEpoch)> {
         let mut probes = Vec::new();
+        self.has_laggard = survey.has_laggard;
         for (id, broker) in &mut self.brokers {
-            broker.backlog_bytes = survey.backlogs.get(id).copied();
+            broker.note_backlog(survey.backlogs.get(id).copied());
             let Some(Activity { has_acknowledged, .. }) = broker.activity else { continue };
             let is_wanted = if has_acknowledged {
                 broker.is_reading_due(now)
@@ -169,21 +198,32 @@ impl FollowerBrokers {
         broker.is_some_and(|broker| broker.is_reading_due(now) && broker.begin_probe(now))
     }
 
-    /// The slow links, and the number of the other links that were measured lately.
-    pub fn links(&self, now: Duration) -> (Vec<SlowLink>, u32) {
-        let mut slow = Vec::new();
-        let mut quick = 0;
+    /// The measurements of links and followers. The caller adds those of the disks.
+    pub fn measurements(&self, now: Duration) -> Measurements {
+        let mut measured =
+            Measurements { has_laggard: self.has_laggard, ..Measurements::default() };
         for (peer, broker) in &self.brokers {
-            let times = broker.round_trips.shortest().zip(broker.shortest_round_trip);
-            match times.filter(|_| now < broker.responded_at + READING_LIFETIME) {
+            measured.has_laggard |= broker.backlog_bytes > Some(2 * broker.backlog_limit());
+            let is_conclusive =
+                broker.round_trips.are_enough() && now < broker.responded_at + READING_LIFETIME;
+            match broker
+                .round_trips
+                .shortest()
+                .zip(broker.shortest_round_trip)
+                .filter(|_| is_conclusive)
+            {
                 Some((time, usual)) if is_slow(time, usual) => {
-                    slow.push(SlowLink { peer: *peer, time, usual });
+                    measured.slow_links.push(SlowLink { peer: *peer, time, usual });
                 }
-                Some(_) => quick += 1,
+                Some((time, usual)) => {
+                    measured.quick_links += 1;
+                    measured.quick_link_delay =
+                        measured.quick_link_delay.max(time.saturating_sub(usual));
+                }
                 None => {}
             }
         }
-        (slow, quick)
+        measured
     }
 
     fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Option<&mut FollowerBroker> {
@@ -198,7 +238,7 @@ impl FollowerBroker {
         let new_bytes = sent(activity).saturating_sub(sent(self.activity));
         let kept_ms = u64::from(Duration::from_secs(1).saturating_sub(passed).subsec_millis());
         let new_share = new_bytes / passed.as_secs().max(1);
-        self.bytes_per_second = self.bytes_per_second * kept_ms / 1000 + new_share;
+        self.sent_per_second = self.sent_per_second * kept_ms / 1000 + new_share;
         self.activity = activity;
     }
 
@@ -210,19 +250,57 @@ impl FollowerBroker {
             self.silence += tick;
         }
         let is_near = self.round_trips.shortest().is_some_and(|time| time <= NEAR_ROUND_TRIP);
-        let is_busy = self.bytes_per_second >= BUSY_BYTES_PER_SECOND;
+        let is_busy = self.sent_per_second >= BUSY_BYTES_PER_SECOND;
         self.hangs = self.silence >= if is_near && !is_busy { SHORT_SILENCE } else { LONG_SILENCE };
         if self.hangs {
             self.healthy_period.restart(FIRST_HEALTHY_PERIOD, now);
         }
     }
 
+    /// The time of a hang says nothing about the speed of the disk.
+    fn count_gaps(&mut self, tick: Duration) {
+        if self.backlog_bytes.is_none() || self.hangs {
+            self.ack_gap = Duration::ZERO;
+            self.copying_for = Duration::ZERO;
+            return;
+        }
+        self.ack_gap += tick;
+        self.copying_for += tick;
+        if self.activity.is_some_and(|activity| activity.has_acknowledged) {
+            self.last_ack_gap = std::mem::take(&mut self.ack_gap);
+        }
+    }
+
+    /// A narrow disk acknowledges in rare bursts. So each burst counts with the time that it took, and that time
+    /// is also its weight in an average over about a second.
+    fn note_backlog(&mut self, backlog: Option<Backlog>) {
+        self.backlog_bytes = backlog.map(|backlog| backlog.bytes);
+        let Backlog { bytes, copied_bytes } = backlog.unwrap_or_default();
+        let millis = u64::try_from(self.copying_for.as_millis()).unwrap_or(u64::MAX);
+        if copied_bytes > 0 && millis > 0 {
+            let weight = if self.copied_per_second == 0 { 1000 } else { millis.min(1000) };
+            let rate = copied_bytes * 1000 / millis;
+            self.copied_per_second =
+                (self.copied_per_second * (1000 - weight) + rate * weight) / 1000;
+        }
+        if copied_bytes > 0 || bytes == 0 {
+            self.copying_for = Duration::ZERO;
+        }
+    }
+
+    fn backlog_limit(&self) -> u64 {
+        HARMLESS_BACKLOG_BYTES
+            .max(self.copied_per_second * LONGEST_BACKLOG.as_millis() as u64 / 1000)
+    }
+
     fn condition(&self, now: Duration) -> Condition {
-        let limit = HARMLESS_BACKLOG_BYTES.max(self.bytes_per_second * LONGEST_BACKLOG_SECONDS);
+        let patience = (2 * self.last_ack_gap).clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
         Condition {
             hangs: self.hangs,
             has_hung: self.healthy_period.lasts(now),
-            is_overloaded: self.activity.is_some() && self.backlog_bytes > Some(limit),
+            has_stopped: self.ack_gap >= patience,
+            is_overloaded: self.activity.is_some()
+                && self.backlog_bytes > Some(self.backlog_limit()),
         }
     }
 

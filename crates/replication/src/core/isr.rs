@@ -134,8 +134,9 @@ impl Core {
             }
         }
         let mut needed = self.high_watermark.max(leader.epoch_start);
-        let is_slow = || self.view.brokers.get(&self.me).is_some_and(|own| own.slow);
-        if leader.image.isr.len() < leader.image.min_isr && is_slow() {
+        if leader.image.isr.len() < leader.image.min_isr
+            && leader.image.is_slow(self.me, &self.view)
+        {
             // The new member takes over at once, so it needs the records that were acknowledged with acks=1 (REPL-37).
             needed = needed.max(self.bounds.durable_end);
         }
@@ -155,7 +156,8 @@ impl Core {
             let outside = !leader.image.isr.contains(&follower.id);
             let is_wanted = || {
                 !follower.condition.hangs
-                    && (!follower.is_sick() || leader.image.needs(follower.id, &self.view))
+                    && (!leader.image.is_sick(follower, &self.view)
+                        || leader.image.needs(follower.id, &self.view))
             };
             if outside && follower.may_join && caught_up && !lags(follower) && is_wanted() {
                 isr.push(follower.id);

@@ -37,14 +37,13 @@ pub(crate) struct Progress {
     pub(crate) broker_epoch: Option<BrokerEpoch>,
     /// Whether the follower is neither fenced nor shutting down, by the leader's image.
     pub(crate) may_join: bool,
-    /// Whether the controller has recorded its broker as slow.
-    pub(crate) is_slow: bool,
     /// The condition of its broker at the last tick.
     pub(crate) condition: Condition,
-    /// Whether it has been within a few seconds of the leader, and has not lagged, restarted or been fenced since.
+    /// Whether it has been within a few seconds of the leader. A restart, a fence and a lag beyond
+    /// `replica.lag.time.max.ms` end that.
     pub(crate) is_close: bool,
-    /// Whether it has left the ISR for being sick, and must not fall far behind (REPL-39).
-    pub(crate) is_kept_close: bool,
+    /// Set if it has left the ISR for being sick, and must not fall far behind (REPL-39): its durable end at the last tick.
+    pub(crate) kept_close_at: Option<Offset>,
     /// Whether the high watermark waits for it although it is outside the ISR (REPL-39).
     pub(crate) is_awaited: bool,
     pub(crate) state: LogMatch,
@@ -88,7 +87,6 @@ impl Progress {
         let broker_epoch = peer.map(|peer| peer.epoch);
         let restarted = std::mem::replace(&mut self.broker_epoch, broker_epoch) != broker_epoch;
         self.may_join = peer.is_some_and(|peer| !peer.fenced && !peer.shutting_down);
-        self.is_slow = peer.is_some_and(|peer| peer.slow);
         self.is_gone = peer.is_none_or(|peer| peer.fenced);
         if self.is_gone || restarted {
             self.start_at_return = None;

@@ -16,6 +16,21 @@ use super::{ActiveTime, Condition, Core, Effects, Leadership, Progress, RoleStat
 const LONGEST_JOIN_WAIT: Duration = Duration::from_millis(500);
 
 impl Leadership {
+    /// Whether the controller has recorded the directory of this broker's replica as slow.
+    pub(super) fn is_slow(&self, broker: BrokerId, view: &View) -> bool {
+        let directory = || {
+            let place = self.replicas.iter().position(|replica| *replica == broker)?;
+            *self.directories.get(place)?
+        };
+        view.brokers.get(&broker).is_some_and(|peer| peer.slow)
+            && directory().is_none_or(|directory| view.slow_directories.contains(&directory))
+    }
+
+    /// Whether `follower` stays out of an ISR that does not need it.
+    pub(super) fn is_sick(&self, follower: &Progress, view: &View) -> bool {
+        follower.condition.has_hung || self.is_slow(follower.id, view)
+    }
+
     /// Whether `follower` belongs in the ISR even if it is sick. The controller has the same rule.
     pub(super) fn needs(&self, follower: BrokerId, view: &View) -> bool {
         !self.can_spare(follower, view, |_| true)
@@ -76,15 +91,28 @@ impl Core {
             let condition = survey.conditions.get(&follower.id).copied();
             follower.condition =
                 condition.filter(|_| lacks_records || !is_member).unwrap_or_default();
-            follower.is_close &= !follower.lags(log_end, high_watermark, now, &self.rules);
+            follower.is_close &=
+                !lacks_records || now.saturating_sub(follower.caught_up) <= self.rules.lag_max;
             let may_return = is_enabled && !is_member && follower.may_join && follower.is_close;
-            follower.is_kept_close = may_return
-                && !image.adding.contains(&follower.id)
-                && (follower.is_kept_close || follower.is_sick());
-            if lacks_records && (is_member || may_return) {
+            let is_spared = !is_member && !image.adding.contains(&follower.id);
+            let earlier_end = follower.kept_close_at;
+            let is_kept_close = may_return
+                && is_spared
+                && (earlier_end.is_some() || image.is_sick(follower, &self.view));
+            follower.kept_close_at = follower.durable_end.filter(|_| is_kept_close);
+            survey.has_laggard |= is_spared
+                && lacks_records
+                && !is_kept_close
+                && follower.may_join
+                && image.is_slow(follower.id, &self.view);
+            if (lacks_records && (is_member || may_return)) || follower.kept_close_at > earlier_end
+            {
                 let backlog = survey.backlogs.entry(follower.id).or_default();
-                let end = follower.durable_end.filter(|_| follower.is_kept_close);
-                *backlog += end.map_or(0, |end| bytes_of(records_between(end, high_watermark)));
+                if let Some(end) = follower.kept_close_at {
+                    backlog.bytes += bytes_of(records_between(end, log_end));
+                    backlog.copied_bytes +=
+                        bytes_of(records_between(earlier_end.unwrap_or(end), end));
+                }
             }
             let is_awaited = may_return
                 && lacks_records
@@ -100,16 +128,11 @@ impl Core {
     /// On a leader: whether this follower has left the ISR for being sick, and must stay close. No throttle applies to it.
     pub fn keeps_close(&self, follower: BrokerId) -> bool {
         let progress = self.state.leader().and_then(|leader| leader.follower(follower));
-        progress.is_some_and(|progress| progress.is_kept_close)
+        progress.is_some_and(|progress| progress.kept_close_at.is_some())
     }
 }
 
 impl Progress {
-    /// Whether the follower stays out of an ISR that does not need it.
-    pub(super) fn is_sick(&self) -> bool {
-        self.is_slow || self.condition.has_hung
-    }
-
     /// Whether the next tick may change what [`Core::survey_followers`] has noted.
     pub(super) fn needs_survey(&self) -> bool {
         self.is_awaited || self.condition != Condition::default()
@@ -117,14 +140,15 @@ impl Progress {
 
     /// Whether the high watermark should wait for this follower, which is outside the ISR.
     fn is_worth_waiting_for(&self, image: &Leadership, view: &View, now: ActiveTime) -> bool {
-        if self.condition.hangs || !self.is_known() {
+        if self.condition.hangs || self.condition.has_stopped || !self.is_known() {
             return false;
         }
         let is_needed = || image.needs(self.id, view);
-        if self.is_kept_close && (self.condition.is_overloaded || is_needed()) {
+        if self.kept_close_at.is_some() && (self.condition.is_overloaded || is_needed()) {
             return true;
         }
-        self.stays_behind_by(now) <= LONGEST_JOIN_WAIT && (!self.is_sick() || is_needed())
+        self.stays_behind_by(now) <= LONGEST_JOIN_WAIT
+            && (!image.is_sick(self, view) || is_needed())
     }
 }
 

@@ -350,6 +350,7 @@ mod tests {
                 isr: vec![LEADER, FOLLOWER],
                 adding: Vec::new(),
                 removing: Vec::new(),
+                directories: Vec::new(),
                 elr: Vec::new(),
                 min_isr: 2,
                 confirm_fsync: false,

@@ -78,6 +78,7 @@ impl Partition {
                 partition_epoch,
                 replicas: self.replicas.clone(),
                 isr: self.isr.clone(),
+                directories: Vec::new(),
                 adding: Vec::new(),
                 removing: Vec::new(),
                 elr: Vec::new(),

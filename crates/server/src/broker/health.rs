@@ -72,6 +72,9 @@ impl Health for NodeHealth {
         let behind = hosted.filter(|count| !count.state.isr.contains(&id));
         match behind.map(|count| count.partitions).sum::<usize>() {
             0 => Ok(()),
+            count if image.broker(id).is_some_and(|own| own.is_slow()) => Err(format!(
+                "{count} of its replicas are outside their ISR, because its disk or network is slow; see `millrace doctor`"
+            )),
             count => Err(format!("{count} of its replicas are outside their ISR")),
         }
     }
@@ -170,7 +173,7 @@ fn is_catching_up(image: &Image, broker: BrokerId, id: PartitionId) -> bool {
         let replica = image.broker(broker).zip(partition.directory(broker));
         let is_needed = || image.needs_replica(partition, image.min_insync_of(partition), broker);
         replica.is_some_and(|(own, directory)| {
-            own.has_online(directory) && (!own.is_slow() || is_needed())
+            own.has_online(directory) && (!image.is_slow_replica(partition, broker) || is_needed())
         }) && partition.leader.is_some()
             && !partition.isr.contains(&broker)
             && !partition.adding.contains(&broker)

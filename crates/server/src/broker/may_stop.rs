@@ -24,21 +24,28 @@ pub(super) async fn ask(node: &Node) -> Result<Vec<String>, String> {
         return Ok(vec![warning.to_owned()]);
     }
     let voters = node.quorum.outage().await;
-    let partitions = for_partitions(&node.image(), node.id, &voters.silent)?;
+    let slow_can_rejoin =
+        node.session().is_some_and(|session| !session.health().borrow().verdict.has_laggard);
+    let partitions = for_partitions(&node.image(), node.id, &voters.silent, slow_can_rejoin)?;
     Ok(partitions.into_iter().chain(for_quorum(&voters, node.id)?).collect())
 }
 
 /// A broker that is stopping or `silent` does not count, although it may still be in the ISR. A slow broker
-/// counts although it is outside, because it rejoins before this one stops (REPL-39).
-fn for_partitions(image: &Image, me: BrokerId, silent: &BTreeSet<BrokerId>) -> Verdict {
-    let is_slow = |id: BrokerId| image.broker(id).is_some_and(|broker| broker.is_slow());
+/// counts although it is outside, if `slow_can_rejoin` before this one stops (REPL-39).
+fn for_partitions(
+    image: &Image,
+    me: BrokerId,
+    silent: &BTreeSet<BrokerId>,
+    slow_can_rejoin: bool,
+) -> Verdict {
     let mut endangered = 0;
     let mut without_spare = 0;
     let mut awaited: BTreeSet<BrokerId> = BTreeSet::new();
     for count in image.states().filter(|count| count.state.isr.contains(&me)) {
         let others = count.state.replicas.iter().copied().filter(|id| *id != me);
         let (staying, missing): (Vec<_>, Vec<_>) = others.partition(|id| {
-            (count.state.isr.contains(id) || is_slow(*id))
+            let rejoins = slow_can_rejoin && image.is_slow_replica(count.state, *id);
+            (count.state.isr.contains(id) || rejoins)
                 && image.is_active(*id)
                 && !silent.contains(id)
         });

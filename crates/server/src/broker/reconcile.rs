@@ -366,5 +366,7 @@ fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>, config: &Config) 
     // A controller of 0.5.0 would let a broker stop while a sick replica is out of the ISR.
     let isolates_sick_brokers = image.is_release_0_6_finalized()
         && config.settings.get(broker::MILLRACE_SICK_BROKER_ISOLATION_ENABLE);
-    ClusterView { own_epoch, brokers, isolates_sick_brokers }
+    let slow_directories =
+        image.brokers().flat_map(|broker| &broker.degraded.slow_sync).copied().collect();
+    ClusterView { own_epoch, brokers, slow_directories, isolates_sick_brokers }
 }

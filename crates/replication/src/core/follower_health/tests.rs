@@ -42,7 +42,8 @@ impl Leader {
                 sent_bytes: self.sent_bytes,
             };
             let (mut survey, _) = self.followers.begin_tick(&[stream], TICK, self.now);
-            survey.backlogs.insert(FOLLOWER, self.backlog_bytes);
+            let copied_bytes = if acknowledges { self.bytes_per_tick } else { 0 };
+            survey.backlogs.insert(FOLLOWER, Backlog { bytes: self.backlog_bytes, copied_bytes });
             if !self.followers.end_tick(&survey, self.now).is_empty() {
                 self.probe_began_at = Some(self.now);
             }
@@ -75,7 +76,7 @@ fn a_follower_that_responds_to_nothing_hangs_sooner_if_it_is_near_and_not_busy()
 fn a_follower_that_responds_to_probes_or_acknowledges_does_not_hang() {
     for (acknowledges, round_trip_ms) in [(false, Some(1)), (false, Some(250)), (true, None)] {
         let conditions = Leader::default().run(10_000, acknowledges, round_trip_ms);
-        assert!(conditions.iter().all(|now| *now == Condition::default()));
+        assert!(conditions.iter().all(|now| !now.hangs && !now.has_hung));
     }
 }
 
@@ -99,23 +100,41 @@ fn a_link_is_slow_only_against_its_own_earlier_round_trip() {
         let mut leader = Leader::default();
         leader.run(3_000, true, Some(earlier_ms));
         leader.run(3_000, true, Some(later_ms));
-        let (slow, quick) = leader.followers.links(leader.now);
+        let Measurements { slow_links: slow, quick_links: quick, .. } =
+            leader.followers.measurements(leader.now);
         assert_eq!(
             (slow.len(), quick),
             if is_slow { (1, 0) } else { (0, 1) },
             "{earlier_ms} to {later_ms}"
         );
-        assert_eq!(leader.followers.links(leader.now + READING_LIFETIME), (Vec::new(), 0));
+        assert_eq!(
+            leader.followers.measurements(leader.now + READING_LIFETIME),
+            Measurements::default()
+        );
     }
 }
 
 #[test]
-fn a_follower_is_overloaded_if_it_needs_more_than_three_seconds_to_catch_up() {
+fn a_follower_is_overloaded_if_it_needs_seconds_to_catch_up() {
     for (bytes_per_tick, backlog_bytes, is_overloaded) in
-        [(400_000, 25_000_000, false), (400_000, 35_000_000, true), (0, 8_000_000, false)]
+        [(400_000, 24_000_000, false), (400_000, 26_000_000, true), (0, 4_000_000, false)]
     {
         let mut leader = Leader { bytes_per_tick, backlog_bytes, ..Leader::default() };
         let conditions = leader.run(5_000, true, Some(1));
         assert_eq!(conditions.last().map(|now| now.is_overloaded), Some(is_overloaded));
     }
+}
+
+#[test]
+fn a_narrow_disk_that_acknowledges_in_bursts_is_overloaded_until_it_stops() {
+    let mut leader =
+        Leader { bytes_per_tick: 30_000_000, backlog_bytes: 20_000_000, ..Leader::default() };
+    let stops = [(); 3].map(|()| {
+        let mut conditions = leader.run(6_000, false, Some(1));
+        conditions.extend(leader.run(40, true, Some(1)));
+        assert!(conditions[1..].iter().all(|now| now.is_overloaded));
+        conditions.iter().any(|now| now.has_stopped)
+    });
+    assert_eq!(stops, [true, false, false]);
+    assert!(leader.run(12_040, false, Some(1)).last().is_some_and(|now| now.has_stopped));
 }

@@ -83,6 +83,7 @@ impl Image {
             partition_epoch,
             replicas: self.replicas(),
             isr: self.isr.clone(),
+            directories: Vec::new(),
             adding: Vec::new(),
             removing: Vec::new(),
             elr: self.elr.clone(),

@@ -12,9 +12,10 @@ impl World {
     pub(super) fn survey(&mut self, id: usize) -> Result<(), String> {
         let mut survey = Survey::default();
         for follower in 0..self.setup.replicas {
-            let [hangs, has_hung, is_overloaded] =
-                [3, 3, 4].map(|one_in| self.chance.below(one_in) == 0);
-            let condition = Condition { hangs, has_hung: hangs || has_hung, is_overloaded };
+            let [hangs, has_hung, has_stopped, is_overloaded] =
+                [3, 3, 6, 4].map(|one_in| self.chance.below(one_in) == 0);
+            let condition =
+                Condition { hangs, has_hung: hangs || has_hung, has_stopped, is_overloaded };
             survey.conditions.insert(BrokerId(follower), condition);
         }
         self.note(|_| format!("node {id} finds {survey:?}"));

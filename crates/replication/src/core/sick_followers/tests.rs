@@ -1,16 +1,16 @@
 //! Which followers a leader gives up, and for which it waits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, LeaderEpoch, PartitionId};
+use millrace_model::{BrokerEpoch, DirectoryId, LeaderEpoch, PartitionId, Uuid};
 
 use super::*;
 use crate::core::message::{Ack, Join, MessageHeader, StreamId};
 use crate::core::{Assignment, Job, LogBounds, LogView, PeerView, Rules};
 
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
-const HANGS: Condition = Condition { hangs: true, has_hung: true, is_overloaded: false };
+const HANGS: Condition =
+    Condition { hangs: true, has_hung: true, has_stopped: false, is_overloaded: false };
 const HAS_HUNG: Condition = Condition { hangs: false, ..HANGS };
 const OVERLOADED: Condition = Condition { is_overloaded: true, ..HAS_HUNG };
 
@@ -38,6 +38,7 @@ struct Partition {
     end: i64,
     /// The latest ISR that the leader has asked for.
     asked: Option<Vec<i32>>,
+    has_laggard: bool,
 }
 
 impl Partition {
@@ -48,8 +49,12 @@ impl Partition {
             (BrokerId(id), peer)
         };
         let brokers = [1, 2, 3].map(peer).into();
-        let view =
-            View { own_epoch: Some(BrokerEpoch::default()), brokers, isolates_sick_brokers: true };
+        let view = View {
+            own_epoch: Some(BrokerEpoch::default()),
+            brokers,
+            isolates_sick_brokers: true,
+            ..View::default()
+        };
         let id = PartitionId { topic: Default::default(), index: 0 };
         let rules = Rules { session: Duration::from_secs(3), ..Rules::default() };
         let mut core = Core::new(id, BrokerId(1), rules, Arc::new(view));
@@ -77,7 +82,7 @@ impl Partition {
         for follower in [2, 3] {
             core.join(BrokerId(follower), join, log, fx);
         }
-        Partition { core, now, end: 0, asked: None }
+        Partition { core, now, end: 0, asked: None, has_laggard: false }
     }
 
     fn act(&mut self, act: impl FnOnce(&mut Core, ActiveTime, &mut Effects)) {
@@ -112,12 +117,13 @@ impl Partition {
     /// A tick at which broker 3 is in this condition. Returns its backlog, in records.
     fn tick(&mut self, condition: Condition) -> u64 {
         let mut survey =
-            Survey { conditions: [(BrokerId(3), condition)].into(), backlogs: BTreeMap::new() };
+            Survey { conditions: [(BrokerId(3), condition)].into(), ..Survey::default() };
         self.act(|core, now, fx| {
             core.survey_followers(&mut survey, |records| records, now, fx);
             core.ask_for_isr(now, fx);
         });
-        survey.backlogs.get(&BrokerId(3)).copied().unwrap_or(0)
+        self.has_laggard = survey.has_laggard;
+        survey.backlogs.get(&BrokerId(3)).map_or(0, |backlog| backlog.bytes)
     }
 
     /// Under a steady load, broker 3 always acknowledges the records of `lag` appends ago, for twenty appends.
@@ -185,7 +191,10 @@ fn producers_wait_for_a_slow_follower_only_while_it_is_overloaded_and_works() {
     assert_eq!((partition.committed(), partition.tick(OVERLOADED)), (200, 30));
     partition.append(true);
     partition.append(true);
-    assert_eq!(partition.committed(), 200);
+    // A large commit may take longer than a session.
+    partition.now += Duration::from_secs(6);
+    partition.tick(OVERLOADED);
+    assert_eq!((partition.committed(), partition.has_laggard), (200, false));
     partition.ack(3, 210);
     assert_eq!(partition.committed(), 210);
     partition.tick(Condition { hangs: true, ..OVERLOADED });
@@ -200,6 +209,7 @@ fn producers_never_wait_for_a_slow_follower_that_was_not_close() {
     }
     partition.ack(3, 10);
     assert_eq!(partition.tick(OVERLOADED), 0);
+    assert!(partition.has_laggard);
     partition.append(true);
     assert_eq!(partition.committed(), partition.end);
 }
@@ -235,5 +245,18 @@ fn the_successor_of_a_slow_leader_that_was_alone_has_all_its_durable_records() {
         assert_eq!(partition.asked.is_some(), joins_early);
         partition.ack(3, 10);
         assert_eq!(partition.asked, Some(vec![1, 3]));
+    }
+}
+
+#[test]
+fn a_replica_in_a_healthy_directory_of_a_slow_broker_joins() {
+    let directory = |number| DirectoryId(Uuid([number; 16]));
+    for (own, joins) in [(directory(1), true), (directory(2), false)] {
+        let mut partition = Partition::new(&[1, 2], 2, slow(3));
+        Arc::make_mut(&mut partition.core.view).slow_directories.insert(directory(2));
+        let RoleState::Leader(leader) = &mut partition.core.state else { panic!("it leads") };
+        leader.image.directories = vec![None, None, Some(own)];
+        partition.ack(3, 0);
+        assert_eq!(partition.asked.is_some(), joins);
     }
 }

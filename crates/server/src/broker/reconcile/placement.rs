@@ -78,7 +78,8 @@ impl ImagePlacement {
         own.is_active()
             && (!state.has_unverified_leader() || state.elr.contains(&self.me))
             && own.has_online(directory)
-            && (!own.is_slow() || self.image.needs_replica(state, min_insync, self.me))
+            && (!self.image.is_slow_replica(state, self.me)
+                || self.image.needs_replica(state, min_insync, self.me))
     }
 
     fn assignment(&self, partition: &Partition, durability: Durability) -> Assignment {
@@ -95,6 +96,11 @@ impl ImagePlacement {
             epoch,
             partition_epoch,
             replicas: partition.replicas.clone(),
+            directories: partition
+                .directories
+                .iter()
+                .map(|id| Some(*id).filter(|id| *id != UNASSIGNED_DIRECTORY))
+                .collect(),
             isr: partition.isr.clone(),
             adding: partition.adding.clone(),
             removing: partition.removing.clone(),

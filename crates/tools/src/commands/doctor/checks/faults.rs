@@ -166,7 +166,8 @@ impl Case<'_> {
             &format!("{time} for a round trip, against {usual} before"),
             &slowness,
         );
-        let advice = "on the broker's machine, check for other traffic, and for dropped packets";
+        let advice =
+            "on the broker's machine, check for other traffic, dropped packets, and a lack of CPU";
         let finding = Check::NetworkSlow
             .warning(problem)
             .step(advice, ["ip -s link; ss -ti".to_owned()])
