@@ -36,10 +36,18 @@ const LONGEST_BACKLOG: Duration = Duration::from_millis(2500);
 /// A smaller backlog is no overload. The follower's rate says nothing after a quiet time.
 const HARMLESS_BACKLOG_BYTES: u64 = 4 << 20;
 
-/// A follower's disk has stopped if it takes twice as long for an acknowledgement as for the last one, within these bounds.
-/// A narrow disk needs seconds for one large commit.
-const SHORTEST_PATIENCE: Duration = Duration::from_secs(3);
-const LONGEST_PATIENCE: Duration = Duration::from_secs(12);
+/// An overload lasts this long after the backlog has fallen to half its limit. Otherwise producers with full buffers would
+/// rush in whenever the follower has acknowledged a large commit.
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
+
+/// The rate at which a follower works off its backlog is an average over about this time.
+const COPY_RATE_SPAN: Duration = Duration::from_secs(10);
+
+/// A follower's disk has stopped if it lacks records, and acknowledges none for this long.
+const STOPPED_AFTER: Duration = Duration::from_secs(3);
+
+/// The same for a follower that has been working off a backlog. A narrow disk needs seconds for one large commit.
+const STOPPED_WHILE_COPYING_AFTER: Duration = Duration::from_secs(12);
 
 /// The state of a follower broker, as far as it concerns each partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +56,7 @@ pub struct Condition {
     pub hangs: bool,
     /// The follower has hung, and its healthy period is not over.
     pub has_hung: bool,
-    /// The follower lacks records, and has acknowledged none for much longer than usual.
+    /// The follower lacks records, and has acknowledged none for seconds.
     pub has_stopped: bool,
     /// The follower would need too long to catch up in the partitions whose ISRs it has left for being sick.
     pub is_overloaded: bool,
@@ -99,13 +107,12 @@ struct FollowerBroker {
     /// `None` while the broker has no stream.
     activity: Option<Activity>,
     sent_per_second: u64,
-    /// The rate at which the broker works off its backlog; 0 until that is known.
-    copied_per_second: u64,
+    copied: CopyRate,
     /// For how long the broker has had a backlog without working any of it off.
     copying_for: Duration,
-    /// For how long the broker has lacked records without acknowledging any, and how long that took the last time.
+    /// For how long the broker has lacked records without acknowledging any.
     ack_gap: Duration,
-    last_ack_gap: Duration,
+    overloaded_until: Duration,
     /// `None` if the broker lacked no records at the last tick.
     backlog_bytes: Option<u64>,
     is_probed: bool,
@@ -117,6 +124,14 @@ struct FollowerBroker {
     responded_at: Duration,
     healthy_period: HealthyPeriod,
     hangs: bool,
+}
+
+/// The bytes of its backlog that a follower has lately worked off, and the milliseconds that this took. A narrow disk
+/// acknowledges in rare bursts, so only the sums tell its rate.
+#[derive(Clone, Copy, Debug, Default)]
+struct CopyRate {
+    bytes: u64,
+    millis: u64,
 }
 
 impl FollowerBrokers {
@@ -158,7 +173,7 @@ impl FollowerBrokers {
         let mut probes = Vec::new();
         self.has_laggard = survey.has_laggard;
         for (id, broker) in &mut self.brokers {
-            broker.note_backlog(survey.backlogs.get(id).copied());
+            broker.note_backlog(survey.backlogs.get(id).copied(), now);
             let Some(Activity { has_acknowledged, .. }) = broker.activity else { continue };
             let is_wanted = if has_acknowledged {
                 broker.is_reading_due(now)
@@ -267,40 +282,39 @@ impl FollowerBroker {
         self.ack_gap += tick;
         self.copying_for += tick;
         if self.activity.is_some_and(|activity| activity.has_acknowledged) {
-            self.last_ack_gap = std::mem::take(&mut self.ack_gap);
+            self.ack_gap = Duration::ZERO;
         }
     }
 
-    /// A narrow disk acknowledges in rare bursts. So each burst counts with the time that it took, and that time
-    /// is also its weight in an average over about a second.
-    fn note_backlog(&mut self, backlog: Option<Backlog>) {
+    fn note_backlog(&mut self, backlog: Option<Backlog>, now: Duration) {
         self.backlog_bytes = backlog.map(|backlog| backlog.bytes);
         let Backlog { bytes, copied_bytes } = backlog.unwrap_or_default();
-        let millis = u64::try_from(self.copying_for.as_millis()).unwrap_or(u64::MAX);
-        if copied_bytes > 0 && millis > 0 {
-            let weight = if self.copied_per_second == 0 { 1000 } else { millis.min(1000) };
-            let rate = copied_bytes * 1000 / millis;
-            self.copied_per_second =
-                (self.copied_per_second * (1000 - weight) + rate * weight) / 1000;
-        }
-        if copied_bytes > 0 || bytes == 0 {
+        let is_overloaded = now < self.overloaded_until;
+        if copied_bytes > 0 {
+            self.copied.add(copied_bytes, std::mem::take(&mut self.copying_for));
+        } else if bytes == 0 {
             self.copying_for = Duration::ZERO;
+            if !is_overloaded {
+                self.copied = CopyRate::default();
+            }
+        }
+        if bytes > self.backlog_limit() / if is_overloaded { 2 } else { 1 } {
+            self.overloaded_until = now + OVERLOAD_MEMORY;
         }
     }
 
     fn backlog_limit(&self) -> u64 {
-        HARMLESS_BACKLOG_BYTES
-            .max(self.copied_per_second * LONGEST_BACKLOG.as_millis() as u64 / 1000)
+        HARMLESS_BACKLOG_BYTES.max(self.copied.bytes_in(LONGEST_BACKLOG))
     }
 
     fn condition(&self, now: Duration) -> Condition {
-        let patience = (2 * self.last_ack_gap).clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
+        let patience =
+            if self.copied.bytes > 0 { STOPPED_WHILE_COPYING_AFTER } else { STOPPED_AFTER };
         Condition {
             hangs: self.hangs,
             has_hung: self.healthy_period.lasts(now),
             has_stopped: self.ack_gap >= patience,
-            is_overloaded: self.activity.is_some()
-                && self.backlog_bytes > Some(self.backlog_limit()),
+            is_overloaded: self.activity.is_some() && now < self.overloaded_until,
         }
     }
 
@@ -314,6 +328,24 @@ impl FollowerBroker {
         }
         !std::mem::replace(&mut self.is_probed, true)
     }
+}
+
+impl CopyRate {
+    fn add(&mut self, bytes: u64, took: Duration) {
+        let kept =
+            |sum: u64| sum * millis(COPY_RATE_SPAN.saturating_sub(took)) / millis(COPY_RATE_SPAN);
+        *self =
+            CopyRate { bytes: kept(self.bytes) + bytes, millis: kept(self.millis) + millis(took) };
+    }
+
+    /// The bytes that the follower works off in this time; 0 while its rate is not known.
+    fn bytes_in(self, time: Duration) -> u64 {
+        (self.bytes * millis(time)).checked_div(self.millis).unwrap_or(0)
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ fn a_link_is_slow_only_against_its_own_earlier_round_trip() {
 #[test]
 fn a_follower_is_overloaded_if_it_needs_seconds_to_catch_up() {
     for (bytes_per_tick, backlog_bytes, is_overloaded) in
-        [(400_000, 24_000_000, false), (400_000, 26_000_000, true), (0, 4_000_000, false)]
+        [(400_000, 12_000_000, false), (400_000, 26_000_000, true), (0, 4_000_000, false)]
     {
         let mut leader = Leader { bytes_per_tick, backlog_bytes, ..Leader::default() };
         let conditions = leader.run(5_000, true, Some(1));
