@@ -18,7 +18,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from confluent_kafka import Producer
+from confluent_kafka import Producer  # type: ignore[import-not-found]
 from harness import slow_disks
 from harness.cluster import SYSTEMS, Cluster, Listener, System, new_topic_name
 from harness.runner import fetch_kafka
