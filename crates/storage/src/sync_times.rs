@@ -101,7 +101,8 @@ mod tests {
         let mut now = Instant::now();
         let (mut times, _) = after(40, 20, &mut now);
         let later = now + READING_LIFETIME;
-        assert!(!times.read(Duration::from_millis(40), now, later));
+        let committed_at = times.began_at.unwrap();
+        assert!(!times.read(Duration::from_millis(40), committed_at, later));
         assert_eq!(times.median(later), Some((Duration::from_millis(20), false)));
         assert!(!times.read(Duration::from_millis(1), later, later));
         assert_eq!(times.median(later), Some((Duration::from_millis(1), false)));

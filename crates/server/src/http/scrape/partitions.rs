@@ -31,6 +31,7 @@ pub(super) fn write(
     let in_failed = in_failed_directories(&health.image, node.id, &broker.store);
     page.set(catalog::OFFLINE_REPLICAS, broker.replicas.offline_count().max(in_failed));
     write_replication(&broker.replicas, page);
+    write_hangs(&broker.replicas, &health.image, page);
     write_topics(&broker.replicas, store, limit(broker::MILLRACE_METRICS_TOPICS), page);
     write_partitions(node, health, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
 }
@@ -47,6 +48,18 @@ fn in_failed_directories(image: &Image, me: BrokerId, store: &Store) -> usize {
     lost.map(|count| count.partitions).sum()
 }
 
+/// Each broker's series begins at 0, since Prometheus would not count the first value of a series as an increase.
+fn write_hangs(replicas: &Replicas, image: &Image, page: &mut Page) {
+    let hangs = replicas.metrics().follower_hangs.lock();
+    for broker in image.brokers() {
+        page.add(
+            catalog::FOLLOWER_HANGS,
+            &[&broker.id],
+            hangs.get(&broker.id).copied().unwrap_or(0),
+        );
+    }
+}
+
 fn write_replication(replicas: &Replicas, page: &mut Page) {
     let metrics = replicas.metrics();
     let counts = replicas.counts();
@@ -56,9 +69,6 @@ fn write_replication(replicas: &Replicas, page: &mut Page) {
     page.set(catalog::ISR_SHRINKS, metrics.isr_shrinks.load(Relaxed));
     page.set(catalog::ISR_EXPANDS, metrics.isr_expands.load(Relaxed));
     page.set(catalog::FAILED_ISR_UPDATES, metrics.failed_isr_updates.load(Relaxed));
-    for (follower, count) in metrics.follower_hangs.lock().iter() {
-        page.add(catalog::FOLLOWER_HANGS, &[follower], *count);
-    }
     for (direction, bytes) in [("in", &metrics.received), ("out", &metrics.sent)] {
         page.add(catalog::REPLICATED_BYTES, &[&direction], bytes.all.load(Relaxed));
         page.add(catalog::REASSIGNED_BYTES, &[&direction], bytes.reassignment.load(Relaxed));
