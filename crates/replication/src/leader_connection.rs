@@ -21,7 +21,7 @@ use crate::core::message::{Ack, Join, MessageToLeader, Refusal, StreamId};
 use crate::replica::{Replica, handle_leader_message};
 use crate::shards::{MAX_LANES, lane_of};
 use crate::shared::ReplicationContext;
-use crate::wire;
+use crate::{probes, wire};
 
 /// The pauses before a broken stream is opened again.
 const REOPENING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(200));
@@ -48,6 +48,8 @@ pub(crate) struct LeaderConnection {
     pub(crate) stream: Mutex<Option<StreamId>>,
     /// Notified when the image, the settings or the followed replicas change, to open or close the stream.
     pub(crate) needs_check: Notify,
+    /// Notified when the image changes or a stream opens, to open the call for probes.
+    pub(crate) may_need_probes: Notify,
 }
 
 /// What waits to be sent on one lane.
@@ -89,6 +91,9 @@ impl LeaderConnection {
     ) -> Arc<LeaderConnection> {
         let connection = Arc::new(LeaderConnection { leader, ..LeaderConnection::default() });
         let task = ConnectionTask { shared: shared.clone(), connection: connection.clone() };
+        let responding =
+            shared.stopping.clone().run_until_cancelled_owned(task.clone().respond_to_probes());
+        shared.host.spawn_essential(&shared.host.control, "responses to probes", responding);
         let task = shared.stopping.clone().run_until_cancelled_owned(task.run());
         shared.host.spawn_essential(&shared.host.tasks, "follower stream", task);
         connection
@@ -245,6 +250,16 @@ impl ConnectionTask {
         }
     }
 
+    async fn respond_to_probes(self) {
+        let is_needed = || {
+            self.shared.view.read().isolates_sick_brokers && self.connection.stream.lock().is_some()
+        };
+        loop {
+            self.connection.may_need_probes.notified().await;
+            probes::respond(&self.shared.channels, self.connection.leader, is_needed).await;
+        }
+    }
+
     /// Logs why no stream could be opened. A lasting failure is a warning, once a minute for each leader.
     fn log_failure(&self, status: &Status, lasted: Duration) {
         let leader = self.connection.leader;
@@ -282,6 +297,7 @@ impl ConnectionTask {
         let id = StreamId(stream.hello.stream);
         self.connection.lanes.store(1 + further.len(), Ordering::Relaxed);
         *self.connection.stream.lock() = Some(id);
+        self.connection.may_need_probes.notify_one();
         for replica in self.connection.followed() {
             replica.act(|inner, log, _, fx| inner.core.attach(leader, id, log, fx));
         }

@@ -24,6 +24,7 @@ mod follower_stream;
 mod leader_connection;
 mod metrics;
 mod options;
+mod probes;
 mod remote_high_watermarks;
 mod replica;
 mod replicas;

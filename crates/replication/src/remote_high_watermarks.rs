@@ -20,8 +20,7 @@ pub(crate) async fn fetch(
     leader: BrokerId,
     ids: &[PartitionId],
 ) -> Vec<Option<Offset>> {
-    let reply =
-        ask(shared, leader, ChannelPurpose::CatchUp, &ids[..ids.len().min(MAX_ENDS_ASKED)]).await;
+    let reply = ask(shared, leader, &ids[..ids.len().min(MAX_ENDS_ASKED)]).await;
     let reply = reply.inspect_err(|error| {
         tracing::debug!(%leader, %error, "a leader did not answer with its high watermarks");
     });
@@ -29,15 +28,13 @@ pub(crate) async fn fetch(
     (0..ids.len()).map(|at| ends.get(at).copied().filter(|end| *end >= 0).map(Offset)).collect()
 }
 
-/// Without partitions, this is the probe of a broker's round trip.
-pub(crate) async fn ask(
+async fn ask(
     shared: &ReplicationContext,
     leader: BrokerId,
-    purpose: ChannelPurpose,
     ids: &[PartitionId],
 ) -> Result<Vec<i64>, Status> {
     let request = proto::EndsRequest { partitions: ids.iter().map(|id| wire::name(*id)).collect() };
-    let channel = shared.channels.channel(leader, purpose);
+    let channel = shared.channels.channel(leader, ChannelPurpose::CatchUp);
     let limit = MAX_PEER_MESSAGE_BYTES;
     let mut answers = channel.open(SERVICE_NAME, METHOD, wire::once(&request), limit).await?;
     let answer = answers.next::<proto::EndsReply>().await?;

@@ -254,6 +254,7 @@ impl Replicas {
         actions.run(shared);
         for connection in shared.leader_connections() {
             connection.needs_check.notify_one();
+            connection.may_need_probes.notify_one();
         }
     }
 

@@ -16,7 +16,7 @@ use crate::replica::{Actions, succession};
 use crate::shards::MAX_LANES;
 use crate::shared::ReplicationContext;
 use crate::shared::dormancy::rows;
-use crate::{remote_high_watermarks, wire};
+use crate::{probes, remote_high_watermarks, wire};
 
 /// How long a follower may take to send its first message on a call.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,6 +57,10 @@ impl StreamingService for Service {
             "Follow" => self.follow(call).await,
             "Lane" => self.lane(call).await,
             "CatchUp" => self.catch_up(call).await,
+            probes::METHOD => {
+                let stopping = self.0.stopping.clone();
+                Ok(self.0.probe_calls.accept(call.peer.node, call.messages, stopping))
+            }
             remote_high_watermarks::METHOD => {
                 in_time(remote_high_watermarks::answer(&self.0, call.messages)).await
             }

@@ -24,6 +24,7 @@ use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
 use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings, TierSource};
+use crate::probes::ProbeCalls;
 use crate::replica::Replica;
 use crate::replica::succession::Inquiry;
 use crate::shards::{SHARDS, shard};
@@ -56,6 +57,7 @@ pub(crate) struct ReplicationContext {
     /// Set while the controller may move this broker's leaderships for being slow (REPL-37).
     pub(crate) is_slow: AtomicBool,
     pub(crate) follower_brokers: Mutex<FollowerBrokers>,
+    pub(crate) probe_calls: ProbeCalls,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: ReplicationMetrics,
     pub(crate) traffic: Mutex<Traffic>,
@@ -111,6 +113,7 @@ impl ReplicationContext {
             handing_over: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
             follower_brokers: Mutex::default(),
+            probe_calls: ProbeCalls::default(),
             stopping: CancellationToken::new(),
             metrics: ReplicationMetrics::default(),
             traffic: Mutex::default(),

@@ -6,11 +6,9 @@ use std::time::Duration;
 use millrace_host::log_limited;
 use millrace_model::sickness::READING_INTERVAL;
 use millrace_model::{BrokerEpoch, BrokerId};
-use millrace_rpc::ChannelPurpose;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::core::{FollowerBrokers, Survey};
-use crate::remote_high_watermarks;
 use crate::replica::{Actions, Replica};
 use crate::shared::ReplicationContext;
 
@@ -19,9 +17,6 @@ const QUICK_TICK: Duration = Duration::from_millis(40);
 
 /// If more replicas need ticks, quick ticks would take too much CPU. A hang is then found within a second.
 const MAX_QUICKLY_TICKED: usize = 10_000;
-
-/// How long a probe waits for its response.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The length of an ordinary tick: several fit into a session.
 pub(crate) fn beat(session: Duration) -> Duration {
@@ -91,8 +86,7 @@ fn forget_followers(shared: &ReplicationContext) -> Survey {
 async fn probe(shared: Arc<ReplicationContext>, follower: BrokerId, epoch: BrokerEpoch) {
     loop {
         let began = shared.uptime();
-        let asking = remote_high_watermarks::ask(&shared, follower, ChannelPurpose::Probe, &[]);
-        let has_responded = matches!(tokio::time::timeout(PROBE_TIMEOUT, asking).await, Ok(Ok(_)));
+        let has_responded = shared.probe_calls.probe(follower).await;
         let now = shared.uptime();
         let round_trip = has_responded.then(|| now - began);
         if !shared.follower_brokers.lock().probe_ended(follower, epoch, round_trip, now) {

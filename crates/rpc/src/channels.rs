@@ -26,7 +26,7 @@ pub enum ChannelPurpose {
     Queues,
     /// Batches from disk for followers that lag.
     CatchUp,
-    /// Small requests that measure the round trip to a follower.
+    /// The probes of a leader, and the responses of its follower.
     Probe,
 }
 
@@ -89,8 +89,8 @@ impl PeerChannels {
         let address = PeerAddress { host: host.into(), port };
         let mut peers = self.0.peers.lock();
         peers.addresses.insert((node, listener), address);
-        let of_node = (node, ChannelPurpose::Raft)..=(node, ChannelPurpose::CatchUp);
-        for (&(_, purpose), channel) in peers.channels.range(of_node) {
+        let from_node = peers.channels.range((node, ChannelPurpose::Raft)..);
+        for (&(_, purpose), channel) in from_node.take_while(|((peer, _), _)| *peer == node) {
             channel.set_address(peers.address(node, purpose));
         }
     }
@@ -119,10 +119,8 @@ impl PeerChannels {
     fn options(&self, node: Option<BrokerId>, purpose: ChannelPurpose) -> ChannelOptions {
         let host = &self.0.host;
         let listener = purpose.listener();
-        let tasks = match listener {
-            PeerListener::Controller => host.control.clone(),
-            PeerListener::Broker => host.tasks.clone(),
-        };
+        let is_urgent = listener == PeerListener::Controller || purpose == ChannelPurpose::Probe;
+        let tasks = if is_urgent { host.control.clone() } else { host.tasks.clone() };
         // The writer of a log directory sends a follower's acknowledgements.
         let is_portable = matches!(purpose, ChannelPurpose::Replication(_));
         ChannelOptions {

@@ -1,7 +1,7 @@
 //! What a leader broker knows about each of its follower brokers, over all partitions (REPL-35, REPL-36 and REPL-39).
 //!
-//! A *probe* is a small request on a connection of its own, to which the follower responds without touching its disk.
-//! Probes measure the round trip, and tell a process that hangs from one that waits for its disk. They are sent only while
+//! A *probe* is an empty message on a connection of its own, to which the follower responds at once.
+//! Probes measure the round trip, and tell a process that hangs from one that is busy or waits for its disk. They are sent only while
 //! records flow, or while a link is slow.
 //!
 //! Silence is counted in ticks, not by the clock, so that a pause of the leader does not count against a follower.
