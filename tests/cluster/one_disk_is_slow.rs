@@ -4,6 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
+use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
@@ -40,6 +41,10 @@ fn one_disk_is_slow() {
     assert!(
         logged(&run.cluster, slow, "log directory is slow")[0].contains("on the other brokers")
     );
+    let state_file = folder.path().join("rebalance.json");
+    let rebalance = format!("rebalance --yes --state-file {}", state_file.display());
+    let said = output_within(run.cluster.tool(&rebalance), MINUTE);
+    assert!(String::from_utf8_lossy(&said.stderr).contains("cannot lead now"), "{said:?}");
 
     for id in run.cluster.all_but(slow) {
         run.strike(id, Cluster::stop);

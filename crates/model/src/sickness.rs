@@ -171,6 +171,11 @@ impl HealthyPeriod {
         self.ends_at = Some(now + self.length);
     }
 
+    /// The broker was sick for longer than was known, so a period of the same length begins at `now`.
+    pub fn repeat(&mut self, now: Duration) {
+        self.ends_at = Some(now + self.length);
+    }
+
     /// Whether the broker must still stay out.
     pub fn lasts(&self, now: Duration) -> bool {
         self.ends_at.is_some_and(|end| now < end)

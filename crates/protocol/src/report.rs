@@ -35,6 +35,9 @@ const ERASURES_TAG: u32 = 10_060;
 /// The tag of the [`SlownessReport`] beside a [`NodeReport`]. Only a broker that is slow by comparison sends it.
 const SLOWNESS_TAG: u32 = 10_065;
 
+/// The tag of the [`HangReport`]s beside a [`NodeReport`]. Only a broker with such followers sends it.
+const HANGS_TAG: u32 = 10_066;
+
 /// The tag of the [`BudgetReport`]s beside a [`NodeReport`]. Older brokers do not send it.
 const BUDGETS_TAG: u32 = 10_070;
 
@@ -96,6 +99,14 @@ reports! {
         broker: i32,
         /// How often the answering node has seen that within `RECENT_FENCINGS_WITHIN`.
         count: u32,
+    }
+
+    /// A follower that the answering broker keeps out of its ISRs after a hang.
+    HangReport {
+        /// The follower's broker id.
+        broker: i32,
+        /// For how long the follower must respond before it returns.
+        healthy_seconds: u32,
     }
 
     /// An erasure that is not complete.
@@ -411,6 +422,13 @@ pub fn add_slowness(fields: &mut TaggedFields, slowness: &SlownessReport) {
     push(fields, SLOWNESS_TAG, slowness);
 }
 
+/// Adds the followers that have hung to the tagged fields that hold a [`NodeReport`].
+pub fn add_hangs(fields: &mut TaggedFields, hangs: Vec<HangReport>) {
+    if !hangs.is_empty() {
+        push(fields, HANGS_TAG, &hangs);
+    }
+}
+
 /// Adds the budgets to the tagged fields that hold a [`NodeReport`]. They come last.
 pub fn add_budgets(fields: &mut TaggedFields, budgets: Vec<BudgetReport>) {
     push(fields, BUDGETS_TAG, &budgets);
@@ -461,6 +479,11 @@ pub fn read_erasures(fields: &TaggedFields) -> Vec<OpenErasureReport> {
 /// The evidence of a slow broker in the tagged fields of a response, if there is any.
 pub fn read_slowness(fields: &TaggedFields) -> Option<SlownessReport> {
     read_tag(fields, SLOWNESS_TAG)
+}
+
+/// The followers that have hung in the tagged fields of a response; none if the report is missing.
+pub fn read_hangs(fields: &TaggedFields) -> Vec<HangReport> {
+    read_tag(fields, HANGS_TAG).unwrap_or_default()
 }
 
 /// The budgets in the tagged fields of a response; none if the report is missing.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::channel::mpsc;
-use millrace_host::{Backoff, Mutex};
+use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_model::BrokerId;
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
@@ -95,6 +95,13 @@ pub(crate) async fn respond(
                 backoff.reset();
                 while end.receive().await.is_some() && end.send().is_some() {}
             }
+            Err(status) if backoff.is_at_longest() => log_limited!(
+                warn,
+                leader,
+                why = status.message(),
+                "cannot open a further connection to broker {leader}, which will therefore be slow \
+                 to notice if this broker hangs; check its limits of connections"
+            ),
             Err(status) => tracing::debug!(%leader, %status, "cannot open the call for probes"),
         }
         backoff.pause().await;

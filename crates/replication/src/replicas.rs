@@ -442,6 +442,11 @@ impl Replicas {
         })
     }
 
+    /// The follower brokers that have hung and may not return yet, each with the length of its healthy period.
+    pub fn hung_followers(&self) -> Vec<(BrokerId, Duration)> {
+        self.0.follower_brokers.lock().held_out(self.0.uptime())
+    }
+
     async fn wait_for_followers(&self, deadline: Instant) {
         let mut partitions = 0;
         for replica in self.0.replicas() {

@@ -124,6 +124,8 @@ struct FollowerBroker {
     responded_at: Duration,
     healthy_period: HealthyPeriod,
     hangs: bool,
+    /// The broker has hung, and has not responded since. A fenced broker lacks no records, so it no longer `hangs`.
+    is_unheard: bool,
 }
 
 /// The bytes of its backlog that a follower has lately worked off, and the milliseconds that this took. A narrow disk
@@ -148,8 +150,7 @@ impl FollowerBrokers {
         for stream in streams {
             let broker = self.brokers.entry(stream.broker).or_default();
             if broker.epoch != stream.broker_epoch {
-                *broker =
-                    FollowerBroker { epoch: stream.broker_epoch, ..FollowerBroker::default() };
+                broker.register(stream.broker_epoch, now);
             }
         }
         let mut survey = Survey::default();
@@ -199,7 +200,7 @@ impl FollowerBrokers {
         let Some(broker) = self.registered(id, epoch) else { return false };
         broker.is_probed = false;
         let Some(round_trip) = round_trip else { return false };
-        broker.silence = Duration::ZERO;
+        broker.note_response(now);
         broker.responded_at = now;
         broker.round_trips.add(round_trip);
         let shortest = broker.shortest_round_trip.map_or(round_trip, |known| known.min(round_trip));
@@ -241,12 +242,33 @@ impl FollowerBrokers {
         measured
     }
 
+    /// The brokers whose healthy period after a hang is not over, each with the length of that period.
+    pub fn held_out(&self, now: Duration) -> Vec<(BrokerId, Duration)> {
+        let held_out = self.brokers.iter().filter(|(_, broker)| broker.healthy_period.lasts(now));
+        held_out.map(|(id, broker)| (*id, broker.healthy_period.length())).collect()
+    }
+
     fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Option<&mut FollowerBroker> {
         self.brokers.get_mut(&id).filter(|broker| broker.epoch == epoch)
     }
 }
 
 impl FollowerBroker {
+    /// A broker registers again after a long hang. The healthy period lets it catch up before writes wait for its disk.
+    fn register(&mut self, epoch: BrokerEpoch, now: Duration) {
+        let former = std::mem::replace(self, FollowerBroker { epoch, ..FollowerBroker::default() });
+        if former.is_unheard || former.healthy_period.lasts(now) {
+            self.healthy_period.restart(FIRST_HEALTHY_PERIOD, now);
+        }
+    }
+
+    fn note_response(&mut self, now: Duration) {
+        self.silence = Duration::ZERO;
+        if std::mem::take(&mut self.is_unheard) {
+            self.healthy_period.repeat(now);
+        }
+    }
+
     /// The rate is a moving average over about a second.
     fn note_activity(&mut self, activity: Option<Activity>, passed: Duration) {
         let sent = |activity: Option<Activity>| activity.map_or(0, |activity| activity.sent_bytes);
@@ -258,8 +280,9 @@ impl FollowerBroker {
     }
 
     fn count_silence(&mut self, tick: Duration, now: Duration) {
-        let is_silent = self.activity.is_some_and(|activity| !activity.has_acknowledged);
-        if !is_silent || self.backlog_bytes.is_none() {
+        if self.activity.is_some_and(|activity| activity.has_acknowledged) {
+            self.note_response(now);
+        } else if self.activity.is_none() || self.backlog_bytes.is_none() {
             self.silence = Duration::ZERO;
         } else if self.is_probed {
             self.silence += tick;
@@ -268,6 +291,7 @@ impl FollowerBroker {
         let is_busy = self.sent_per_second >= BUSY_BYTES_PER_SECOND;
         self.hangs = self.silence >= if is_near && !is_busy { SHORT_SILENCE } else { LONG_SILENCE };
         if self.hangs {
+            self.is_unheard = true;
             self.healthy_period.restart(FIRST_HEALTHY_PERIOD, now);
         }
     }

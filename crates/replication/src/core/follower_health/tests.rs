@@ -5,7 +5,7 @@ use super::*;
 const FOLLOWER: BrokerId = BrokerId(2);
 const TICK: Duration = Duration::from_millis(40);
 
-/// A leader broker with one follower broker that always lacks records.
+/// A leader broker with one follower broker that lacks records, unless it is fenced.
 #[derive(Default)]
 struct Leader {
     followers: FollowerBrokers,
@@ -14,6 +14,7 @@ struct Leader {
     sent_bytes: u64,
     bytes_per_tick: u64,
     backlog_bytes: u64,
+    is_fenced: bool,
     probe_began_at: Option<Duration>,
 }
 
@@ -43,7 +44,11 @@ impl Leader {
             };
             let (mut survey, _) = self.followers.begin_tick(&[stream], TICK, self.now);
             let copied_bytes = if acknowledges { self.bytes_per_tick } else { 0 };
-            survey.backlogs.insert(FOLLOWER, Backlog { bytes: self.backlog_bytes, copied_bytes });
+            if !self.is_fenced {
+                survey
+                    .backlogs
+                    .insert(FOLLOWER, Backlog { bytes: self.backlog_bytes, copied_bytes });
+            }
             if !self.followers.end_tick(&survey, self.now).is_empty() {
                 self.probe_began_at = Some(self.now);
             }
@@ -86,10 +91,27 @@ fn a_follower_stays_out_longer_after_a_relapse_but_not_after_a_restart() {
     leader.run(1_000, true, Some(1));
     let seconds_out = [false, false, false, true].map(|restarts| {
         leader.epoch.0 += i64::from(restarts);
+        assert_eq!(leader.followers.held_out(leader.now), []);
         assert!(leader.millis_until_hang().is_some());
+        assert!(matches!(leader.followers.held_out(leader.now)[..], [(FOLLOWER, _)]));
         (leader.run(10_000, true, Some(1)).iter().filter(|now| now.has_hung).count() + 1) / 25
     });
     assert_eq!(seconds_out, [2, 4, 8, 2]);
+}
+
+#[test]
+fn the_healthy_period_begins_when_a_fenced_follower_responds_again() {
+    for registers_again in [false, true] {
+        let mut leader = Leader::default();
+        leader.run(1_000, true, Some(1));
+        assert!(leader.millis_until_hang().is_some());
+        leader.is_fenced = true;
+        assert!(leader.run(10_000, false, None).last().is_some_and(|now| !now.hangs));
+        leader.is_fenced = false;
+        leader.epoch.0 += i64::from(registers_again);
+        let ticks_out = leader.run(5_000, true, Some(1)).iter().filter(|now| now.has_hung).count();
+        assert_eq!(ticks_out, 50, "{registers_again}");
+    }
 }
 
 #[test]

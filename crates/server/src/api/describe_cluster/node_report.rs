@@ -5,7 +5,8 @@ use millrace_model::set_of;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
 use millrace_protocol::report::{
-    BudgetReport, LossReport, OpenErasureReport, SetAsideReport, SlownessReport, StrayReport,
+    BudgetReport, HangReport, LossReport, OpenErasureReport, SetAsideReport, SlownessReport,
+    StrayReport,
 };
 use millrace_storage::{DirectoryHealth, Loss, Store, Stray};
 
@@ -34,6 +35,11 @@ pub fn fields(node: &Node) -> TaggedFields {
     if let Some(broker) = node.broker.get() {
         let losses = broker.store.losses(Some(node.acknowledged_loss()));
         report::add_losses(&mut fields, losses.iter().map(loss).collect());
+        let hangs = broker.replicas.hung_followers().into_iter().map(|(id, period)| HangReport {
+            broker: id.get(),
+            healthy_seconds: capped(period.as_secs()),
+        });
+        report::add_hangs(&mut fields, hangs.collect());
     }
     let image = node.image();
     let open = image.open_erasures().iter().map(|order| OpenErasureReport {

@@ -8,7 +8,7 @@ use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_command_support::mirror_notes::{GroupStatus, Risk, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    BudgetReport, DirectoryReport, FencingReport, KeysReport, LossReport, NodeReport,
+    BudgetReport, DirectoryReport, FencingReport, HangReport, KeysReport, LossReport, NodeReport,
     OpenErasureReport, RebalanceReport, SetAsideReport, SlownessReport, TierReport,
 };
 
@@ -127,6 +127,8 @@ pub struct Broker {
     pub erasures: Vec<OpenErasureReport>,
     /// The evidence, if the controller has found it slow by comparison.
     pub slowness: Option<SlownessReport>,
+    /// The followers that it keeps out of its ISRs after a hang.
+    pub hangs: Vec<HangReport>,
     /// Its budgets of memory and open files.
     pub budgets: Vec<BudgetReport>,
     pub clock: Option<Clock>,

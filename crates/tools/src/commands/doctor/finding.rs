@@ -23,6 +23,7 @@ pub enum Check {
     BrokerUnreachable,
     WrongAddress,
     BrokerFlaps,
+    BrokerHangs,
     StoreWrong,
     StoreNotOwned,
     StoreDenied,

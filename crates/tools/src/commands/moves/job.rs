@@ -144,7 +144,19 @@ impl Job {
         moves.retain(|planned| layout.obstacle(planned).is_none());
         self.moved += moves.len();
         let stop = self.stop().clone();
-        mover::run(&self.cluster, &mut self.journal, moves, self.args.pace, &stop).await?;
+        let unelected =
+            mover::run(&self.cluster, &mut self.journal, moves, self.args.pace, &stop).await?;
+        self.moved -= unelected.iter().filter(|planned| planned.from == planned.to).count();
+        if let Some(Move { partition, to, .. }) = unelected.first() {
+            eprintln!(
+                "WARN: The preferred leader of {} partition{} cannot lead now, for example broker {} \
+                 of {}. That broker is slow or out of sync; run `millrace doctor`.",
+                unelected.len(),
+                plural(unelected.len()),
+                to[0],
+                partition_name(partition)
+            );
+        }
         if let Some(code) = stop.exit_code() {
             let text = "Stopped: no partition is moving, and no throttle is left. Run the command \
                         again to continue, or with --undo to roll back.";

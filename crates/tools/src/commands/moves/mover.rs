@@ -67,14 +67,15 @@ impl Pace {
     }
 }
 
-/// Carries out `moves`. Returns when they have ended, or a signal has come.
+/// Carries out `moves` until they have ended, or a signal has come. Returns those whose first replica cannot lead now.
 pub async fn run(
     cluster: &ClusterClient,
     journal: &mut Journal,
     mut moves: Vec<Move>,
     pace: Pace,
     stop: &Stop,
-) -> Result<(), Failure> {
+) -> Result<Vec<Move>, Failure> {
+    let mut unelected = Vec::new();
     // Partitions of similar size end at similar times.
     moves.sort_by_key(Move::copied_bytes);
     let batches = async {
@@ -93,7 +94,10 @@ pub async fn run(
             if !misled.is_empty() {
                 // A replica that cannot lead now becomes the leader when the controller next balances.
                 let elect = || cluster.elect_leaders(ElectionType::Preferred, Some(misled.clone()));
-                cluster.retry("elections", elect).await?;
+                let results = cluster.retry("elections", elect).await?;
+                let refusal = Some(ErrorCode::PreferredLeaderNotAvailable);
+                let is_refused = |planned: &&Move| matches!(results.get(&planned.partition), Some(Err(why)) if why.code() == refusal);
+                unelected.extend(batch.iter().filter(is_refused).cloned());
             }
             throttle::clear(cluster, journal, |resource| matches!(resource, Resource::Topic(_)))
                 .await?;
@@ -105,7 +109,7 @@ pub async fn run(
         (Err(first), Err(second)) if first.message != second.message => {
             Err(Failure::new(format!("{first}\n{second}")))
         }
-        (outcome, cleaned) => outcome.and(cleaned),
+        (outcome, cleaned) => outcome.and(cleaned).map(|()| unelected),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::TopicPartition;
 use millrace_model::{BrokerId, set_of};
+use millrace_protocol::report::HangReport;
 
 use crate::commands::doctor::facts::{Broker, Directory, Facts, Partition, Quorum};
 
@@ -32,6 +33,8 @@ pub enum Fault<'a> {
     Unverified,
     /// A replica is offline or does not lead, and its broker shows no reason.
     Idle,
+    /// A leader keeps a replica out of the ISR, because its broker has hung.
+    Hung,
     /// A replica is out of sync, and its broker shows no reason.
     Behind,
 }
@@ -67,6 +70,13 @@ pub fn trace(facts: &Facts) -> BTreeMap<(BrokerId, Fault<'_>), Impact<'_>> {
                 None if awaits_comparison(facts, id, partition) => Fault::Unverified,
                 None if is_leaderless || partition.offline.contains(&id) => Fault::Idle,
                 None if facts.adding(name).is_some_and(|adding| adding.contains(&id)) => continue,
+                None if partition
+                    .leader
+                    .and_then(|leader| hang_of(facts, id, leader))
+                    .is_some() =>
+                {
+                    Fault::Hung
+                }
                 None => Fault::Behind,
             };
             let impact = causes.entry((id, fault)).or_default();
@@ -105,6 +115,11 @@ pub fn is_down(facts: &Facts, id: BrokerId) -> bool {
         .brokers
         .get(&id)
         .is_none_or(|broker| broker.silence.is_some() && (broker.is_fenced || is_lost))
+}
+
+/// What a leader reports about a follower that has hung.
+pub fn hang_of(facts: &Facts, follower: BrokerId, leader: BrokerId) -> Option<&HangReport> {
+    facts.brokers.get(&leader)?.hangs.iter().find(|hang| hang.broker == follower.get())
 }
 
 fn is_cut_off(facts: &Facts, broker: &Broker) -> bool {

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, set_of};
 use millrace_protocol::report::SlownessReport;
 use serde_json::json;
 
-use super::causes::{Fault, Impact, trace};
+use super::causes::{Fault, Impact, hang_of, trace};
 use super::{addresses, quorum, settings};
 use crate::commands::doctor::facts::{Directory, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
@@ -46,6 +46,7 @@ impl Case<'_> {
             Fault::Damaged => self.damaged(),
             Fault::Unverified => self.unverified(),
             Fault::Idle => self.idle(),
+            Fault::Hung => self.hung(),
             Fault::Behind => self.behind(),
         }
     }
@@ -234,6 +235,25 @@ impl Case<'_> {
             finding = finding.step(lost, []);
         }
         finding.step(advice, []).step(WATCH, self.watch())
+    }
+
+    fn hung(&self) -> Finding {
+        let Case { facts, id, .. } = self;
+        let hang_at =
+            |leader: &BrokerId| Some((*leader, hang_of(facts, *id, *leader)?.healthy_seconds));
+        let periods = BTreeMap::from_iter(facts.brokers.keys().filter_map(hang_at));
+        let seconds = periods.values().max().unwrap_or(&0);
+        let problem = format!(
+            "broker {id} has stopped responding to {} for a while; it returns to the ISRs when it \
+             has responded for {seconds} s",
+            named("broker", set_of(periods.keys().copied()))
+        );
+        let advice = "on the broker's machine, check for swapping, CPU limits and dropped packets";
+        let finding = Check::BrokerHangs
+            .warning(problem)
+            .step(advice, ["vmstat 1 5; ip -s link".to_owned()])
+            .step(WATCH, self.watch());
+        self.offer_drain(finding, "if the broker keeps hanging")
     }
 
     fn behind(&self) -> Finding {

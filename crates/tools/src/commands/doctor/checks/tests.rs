@@ -6,8 +6,8 @@ use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
 use millrace_protocol::report::SlownessReport;
 use millrace_protocol::report::{
-    FencingReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport, TierProblem,
-    TierProblemReport, TierReport,
+    FencingReport, HangReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport,
+    TierProblem, TierProblemReport, TierReport,
 };
 
 use crate::admin::join;
@@ -355,6 +355,24 @@ fn a_broker_flaps_if_any_broker_has_seen_five_fencings() {
     };
     check("", "", seen([4, 4, 4]));
     check("Warning broker-flaps", "broker 2 was fenced 5 times", seen([0, 0, 5]));
+}
+
+#[test]
+fn a_replica_that_is_out_after_a_hang_is_not_behind() {
+    let hang = |facts: &mut Facts| {
+        for leader in [1, 3] {
+            broker(facts, leader).hangs = vec![HangReport { broker: 2, healthy_seconds: 16 }];
+        }
+    };
+    check("", "", hang);
+    check("Warning broker-hangs", "has responded for 16 s", |facts| {
+        hang(facts);
+        leave_isr(facts, 2);
+    });
+    check("Warning replicas-behind", "broker 3 is behind", |facts| {
+        hang(facts);
+        leave_isr(facts, 3);
+    });
 }
 
 fn tier(facts: &mut Facts, id: i32) -> &mut TierReport {

@@ -214,6 +214,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         losses: report::read_losses(&cluster.unknown_tagged_fields),
         erasures: report::read_erasures(&cluster.unknown_tagged_fields),
         slowness: report::read_slowness(&cluster.unknown_tagged_fields),
+        hangs: report::read_hangs(&cluster.unknown_tagged_fields),
         budgets: report::read_budgets(&cluster.unknown_tagged_fields),
         clock: *clock,
         directories,
