@@ -248,6 +248,11 @@ impl FollowerBrokers {
         held_out.map(|(id, broker)| (*id, broker.healthy_period.length())).collect()
     }
 
+    /// Whether the broker must stay out after a hang. The answer is right before a tick has seen the broker's new stream.
+    pub fn has_hung(&self, id: BrokerId, now: Duration) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.has_hung(now))
+    }
+
     fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Option<&mut FollowerBroker> {
         self.brokers.get_mut(&id).filter(|broker| broker.epoch == epoch)
     }
@@ -257,9 +262,13 @@ impl FollowerBroker {
     /// A broker registers again after a long hang. The healthy period lets it catch up before writes wait for its disk.
     fn register(&mut self, epoch: BrokerEpoch, now: Duration) {
         let former = std::mem::replace(self, FollowerBroker { epoch, ..FollowerBroker::default() });
-        if former.is_unheard || former.healthy_period.lasts(now) {
+        if former.has_hung(now) {
             self.healthy_period.restart(FIRST_HEALTHY_PERIOD, now);
         }
+    }
+
+    fn has_hung(&self, now: Duration) -> bool {
+        self.is_unheard || self.healthy_period.lasts(now)
     }
 
     fn note_response(&mut self, now: Duration) {

@@ -125,6 +125,14 @@ impl Core {
         }
     }
 
+    /// Keeps a follower that returns from a hang out of the ISR until the next survey. Its disk is busy catching up, and
+    /// a single partition that waits for that disk delays all later responses on a producer's connection.
+    pub fn note_hang(&mut self, follower: BrokerId) {
+        if let Some(progress) = self.state.progress(self.epoch(), follower) {
+            progress.condition.has_hung = true;
+        }
+    }
+
     /// On a leader: whether this follower has left the ISR for being sick, and must stay close. No throttle applies to it.
     pub fn keeps_close(&self, follower: BrokerId) -> bool {
         let progress = self.state.leader().and_then(|leader| leader.follower(follower));
@@ -144,7 +152,10 @@ impl Progress {
             return false;
         }
         let is_needed = || image.needs(self.id, view);
-        if self.kept_close_at.is_some() && (self.condition.is_overloaded || is_needed()) {
+        // The backlog of a hang does not show that the follower cannot keep up.
+        let has_only_hung = self.condition.has_hung && !image.is_slow(self.id, view);
+        let sets_pace = self.condition.is_overloaded && !has_only_hung;
+        if self.kept_close_at.is_some() && (sets_pace || is_needed()) {
             return true;
         }
         self.stays_behind_by(now) <= LONGEST_JOIN_WAIT

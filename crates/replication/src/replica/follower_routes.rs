@@ -89,6 +89,7 @@ impl Replica {
         join: Join,
         actions: &mut Actions,
     ) {
+        let has_hung = by.shared.follower_brokers.lock().has_hung(by.peer, by.shared.uptime());
         self.decide(actions, |inner, log, now, fx| {
             if inner.is_replaced(by) || inner.defer_join(by, join) {
                 return;
@@ -99,6 +100,9 @@ impl Replica {
                 inner.follower_routes.push(route);
             }
             inner.core.join(by.peer, join, log, fx);
+            if has_hung {
+                inner.core.note_hang(by.peer);
+            }
             if let Some(start) = fx.log_start {
                 self.log().advance_log_start(start);
                 inner.core.log_moved(log, now, fx);

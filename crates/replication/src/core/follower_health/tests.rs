@@ -107,10 +107,12 @@ fn the_healthy_period_begins_when_a_fenced_follower_responds_again() {
         assert!(leader.millis_until_hang().is_some());
         leader.is_fenced = true;
         assert!(leader.run(10_000, false, None).last().is_some_and(|now| !now.hangs));
+        assert!(leader.followers.has_hung(FOLLOWER, leader.now));
         leader.is_fenced = false;
         leader.epoch.0 += i64::from(registers_again);
         let ticks_out = leader.run(5_000, true, Some(1)).iter().filter(|now| now.has_hung).count();
         assert_eq!(ticks_out, 50, "{registers_again}");
+        assert!(!leader.followers.has_hung(FOLLOWER, leader.now));
     }
 }
 

@@ -185,6 +185,31 @@ fn a_follower_that_has_hung_returns_after_its_healthy_period() {
 }
 
 #[test]
+fn a_follower_that_returns_from_a_hang_stays_out_before_the_first_tick() {
+    for (has_hung, asked) in [(true, None), (false, Some(vec![1, 2, 3]))] {
+        let mut partition = Partition::new(&[1, 2], 2, |_, _| {});
+        partition.append(true);
+        if has_hung {
+            partition.core.note_hang(BrokerId(3));
+        }
+        partition.ack(3, 10);
+        assert_eq!(partition.asked, asked);
+    }
+}
+
+#[test]
+fn producers_do_not_wait_for_the_backlog_of_a_hang() {
+    let mut partition = Partition::new(&[1, 2], 2, |_, _| {});
+    partition.append(true);
+    partition.tick(HAS_HUNG);
+    partition.ack(3, 10);
+    partition.append(true);
+    partition.tick(OVERLOADED);
+    partition.append(true);
+    assert_eq!((partition.committed(), partition.core.keeps_close(BrokerId(3))), (30, true));
+}
+
+#[test]
 fn producers_wait_for_a_slow_follower_only_while_it_is_overloaded_and_works() {
     let mut partition = Partition::new(&[1, 2], 2, slow(3));
     partition.follow_late(3, true, Condition::default());
