@@ -259,7 +259,7 @@ impl FollowerBrokers {
 }
 
 impl FollowerBroker {
-    /// A broker registers again after a long hang. The healthy period lets it catch up before writes wait for its disk.
+    /// A broker may be restarted after a hang. The healthy period lets it catch up before writes wait for its disk.
     fn register(&mut self, epoch: BrokerEpoch, now: Duration) {
         let former = std::mem::replace(self, FollowerBroker { epoch, ..FollowerBroker::default() });
         if former.has_hung(now) {
@@ -345,7 +345,8 @@ impl FollowerBroker {
             if self.copied.bytes > 0 { STOPPED_WHILE_COPYING_AFTER } else { STOPPED_AFTER };
         Condition {
             hangs: self.hangs,
-            has_hung: self.healthy_period.lasts(now),
+            // A broker without a stream cannot join, and its partitions need no ticks.
+            has_hung: self.activity.is_some() && self.has_hung(now),
             has_stopped: self.ack_gap >= patience,
             is_overloaded: self.activity.is_some() && now < self.overloaded_until,
         }

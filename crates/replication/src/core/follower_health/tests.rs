@@ -106,7 +106,9 @@ fn the_healthy_period_begins_when_a_fenced_follower_responds_again() {
         leader.run(1_000, true, Some(1));
         assert!(leader.millis_until_hang().is_some());
         leader.is_fenced = true;
-        assert!(leader.run(10_000, false, None).last().is_some_and(|now| !now.hangs));
+        assert!(
+            leader.run(10_000, false, None).last().is_some_and(|now| !now.hangs && now.has_hung)
+        );
         assert!(leader.followers.has_hung(FOLLOWER, leader.now));
         leader.is_fenced = false;
         leader.epoch.0 += i64::from(registers_again);
