@@ -83,6 +83,8 @@ fn all_disks_full() {
     run.strike_all(|_| disks.iter().for_each(SmallDisk::fill));
     // No broker has more room than another, and producers get a retriable error.
     wait::until("a refusal", MINUTE, || {
+        // A broker frees its journal when its disk is full, which may give it room again.
+        disks.iter().for_each(SmallDisk::fill);
         let leader = run.cluster.leader_of("asked", 0);
         let at = format!("127.0.0.1:{}", run.cluster.node(leader).client_port());
         let sent = send_one(&at, "asked", 0, b"full", "all");

@@ -41,7 +41,8 @@ impl SmallDisk {
     /// # Panics
     /// If not even a name fits.
     pub fn fill(&self) {
-        let mut file = File::create(self.filler()).expect("there is space for a name");
+        let opened = File::options().create(true).append(true).open(self.filler());
+        let mut file = opened.expect("there is space for a name");
         let block = vec![1; 4096];
         while file.write_all(&block).is_ok() {}
     }
