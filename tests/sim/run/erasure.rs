@@ -23,8 +23,6 @@ use crate::workload::tiers::Tiers;
 
 /// Between two searches of the disks.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
-/// After the faults, orders complete within a second or two. The operator looks for the reason after this time.
-const OPERATOR_PATIENCE: Duration = Duration::from_secs(10);
 /// More than a file of the simulation ever has.
 const FILE_LIMIT: u64 = 1 << 30;
 /// The folder of the metadata log, which has the orders.
@@ -100,35 +98,12 @@ impl Run {
         }
 
         self.start_erasers(plan, Clients::conclude);
-        if plan.has(Feature::BitsFlip) {
-            self.delete_folders_if_orders_wait()?;
-        }
         self.await_erasers("all orders to complete, and every replica to be read", HEALING)?;
         let none = BTreeSet::new();
         let gone =
             self.until("old copies to go", HEALING, |run| run.search_disks(&none).is_empty());
         gone.or_else(|why| verdict(self.search_disks(&none)).and(Err(why)))?;
         self.search.strays = none;
-        Ok(())
-    }
-
-    /// An order waits for a damaged folder that is set aside with a warning. The manual tells the operator to delete it.
-    fn delete_folders_if_orders_wait(&mut self) -> Result<(), String> {
-        let ledger = self.erasure_ledger();
-        let end = self.cluster.now + OPERATOR_PATIENCE;
-        let is_over = |run: &mut Run| !ledger.lock().is_busy || run.cluster.now >= end;
-        self.until("the operator to look", HEALING, is_over)?;
-        if ledger.lock().open_orders().next().is_none() {
-            return Ok(());
-        }
-        for (id, node) in self.cluster.nodes() {
-            let (_, folders) = node.broker().store.strays(usize::MAX);
-            for folder in folders.iter().filter(|folder| folder.is_loss()) {
-                event!("the operator deletes {} on broker {id}", folder.path.display());
-                let disk = self.cluster.broker(id).machine.disk.mount();
-                delete_durably(&*disk, &folder.path).map_err(|error| error.to_string())?;
-            }
-        }
         Ok(())
     }
 
@@ -243,11 +218,6 @@ impl Run {
         let ended = self.until(what, limit, |_| !ledger.lock().is_busy);
         ended.map_err(|why| format!("{why}\nwaiting for {:#?}", ledger.lock().pending))
     }
-}
-
-fn delete_durably(disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
-    disk.remove_directory(folder)?;
-    disk.open_directory(folder.parent().expect("it is in a log directory"))?.sync()
 }
 
 /// All files below a folder.
