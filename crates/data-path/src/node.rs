@@ -1,6 +1,7 @@
 //! The state that the request handlers and tasks of one node share.
 
 pub mod budgets;
+pub mod deferred_batches;
 pub mod fetch_sessions;
 pub(crate) mod image_cache;
 pub mod slow_state;
@@ -28,6 +29,7 @@ use crate::access::authorize::Authorizer;
 use crate::access::quota::Quotas;
 use crate::net::tls::NodeTls;
 use crate::node::budgets::Budgets;
+use crate::node::deferred_batches::DeferredBatches;
 use crate::node::fetch_sessions::FetchSessionCache;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::metrics::Metrics;
@@ -63,6 +65,8 @@ pub struct Node {
     pub mqtt_claims: OnceLock<Answerer>,
     /// The memory and the files that clients may take.
     pub budgets: Budgets,
+    /// The batches that were deferred because a former leader may have lost their predecessors.
+    pub deferred_batches: DeferredBatches,
     /// A permit for each thread that may work on a long answer.
     pub long_answers: tokio::sync::Semaphore,
     /// The keys and certificates of the node's listeners.

@@ -144,6 +144,10 @@ pub const MAX_CLAIMS: usize = 2_000;
 /// well lead, at 100 bytes each.
 pub const MAX_SENT_PARTITIONS: usize = 10_000;
 
+/// Batches for which a node remembers that it has deferred them, at about 200 bytes each. An entry is needed only
+/// until the client's retry, which takes a tenth of a second.
+pub const MAX_DEFERRED_BATCHES: usize = 20_000;
+
 /// How long Produce waits while this broker becomes the leader of a partition. Opening and syncing
 /// a log takes less. Clients' request timeouts are longer, and other batches on the connection wait
 /// too.

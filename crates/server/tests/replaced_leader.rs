@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use millrace_model::{BrokerId, ErrorCode, PartitionId, Timestamp, TopicId};
+use millrace_model::{
+    BrokerId, ErrorCode, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
+};
 use millrace_protocol::batch::BatchBuilder;
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::alter_partition_reassignments_request::{
@@ -44,6 +46,22 @@ struct Pair {
     moved: PartitionId,
 }
 
+/// Sends one record; `numbered` has the id and the sequence of an idempotent producer.
+async fn send(wire: &mut Wire, index: i32, acks: i16, numbered: Option<(i64, i32)>) -> ErrorCode {
+    let mut batch = BatchBuilder::compressed(Compression::None);
+    batch.push(Timestamp(1_000), None, Some(b"value"), &[]);
+    if let Some((producer, sequence)) = numbered {
+        batch.number(ProducerId(producer), ProducerEpoch(0), Sequence(sequence));
+    }
+    let batch = batch.build().unwrap();
+    let partition_data =
+        vec![PartitionProduceData { index, records: Some(&batch), ..Default::default() }];
+    let topic_data = vec![TopicProduceData { name: "t", partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks, timeout_ms: 10_000, topic_data, ..Default::default() };
+    let answer: ProduceResponse = wire.ask(9, &request).await;
+    code(answer.responses[0].partition_responses[0].error_code)
+}
+
 impl Pair {
     async fn start(properties: &str) -> Pair {
         let first = TestNode::start(properties).await;
@@ -72,15 +90,7 @@ impl Pair {
     }
 
     async fn produce(&mut self, index: i32, acks: i16) -> ErrorCode {
-        let mut batch = BatchBuilder::compressed(Compression::None);
-        batch.push(Timestamp(1_000), None, Some(b"value"), &[]);
-        let batch = batch.build().unwrap();
-        let partition_data =
-            vec![PartitionProduceData { index, records: Some(&batch), ..Default::default() }];
-        let topic_data = vec![TopicProduceData { name: "t", partition_data, ..Default::default() }];
-        let request = ProduceRequest { acks, timeout_ms: 10_000, topic_data, ..Default::default() };
-        let answer: ProduceResponse = self.wire.ask(9, &request).await;
-        code(answer.responses[0].partition_responses[0].error_code)
+        send(&mut self.wire, index, acks, None).await
     }
 
     async fn produce_until(&mut self, index: i32, acks: i16, wanted: ErrorCode) {
@@ -151,4 +161,27 @@ async fn acks_one_is_refused_after_a_session_while_the_metadata_thread_stands_st
         pair.second.stop().await;
     };
     timeout(LIMIT, Box::pin(test)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_does_not_overtake_one_that_the_former_leader_lost() {
+    let mut pair = Pair::start("").await;
+    assert_eq!(send(&mut pair.wire, MOVED, -1, Some((9, 0))).await, ErrorCode::None);
+    pair.replace_leader().await;
+    let mut wire = pair.first.connect().await;
+    while send(&mut wire, MOVED, -1, None).await != ErrorCode::None {
+        sleep(PAUSE).await;
+    }
+    // The batch with sequence 0 is still on its way to the former leader.
+    assert_eq!(send(&mut wire, MOVED, -1, Some((7, 1))).await, ErrorCode::NotLeaderOrFollower);
+    for sequence in [0, 1] {
+        assert_eq!(send(&mut wire, MOVED, -1, Some((7, sequence))).await, ErrorCode::None);
+    }
+    // An expired producer has no earlier batch. Its retry succeeds, also on another connection.
+    assert_eq!(send(&mut wire, MOVED, -1, Some((8, 50))).await, ErrorCode::NotLeaderOrFollower);
+    let mut wire = pair.first.connect().await;
+    assert_eq!(send(&mut wire, MOVED, -1, Some((8, 50))).await, ErrorCode::None);
+    // A producer that the log knows, and a partition that has had one leader only, need no retry.
+    assert_eq!(send(&mut wire, MOVED, -1, Some((9, 1))).await, ErrorCode::None);
+    assert_eq!(send(&mut pair.wire, KEPT, -1, Some((8, 50))).await, ErrorCode::None);
 }

@@ -183,8 +183,8 @@ pub enum PreviousBatch {
     /// The caller knows nothing. A log that does not know the producer then takes any sequence, as
     /// Kafka's does.
     Unknown,
-    /// The producer has sent the previous batch to this broker. If the log does not have it, it was
-    /// refused or truncated. The producer will send it again, and it must be appended first.
+    /// The producer has sent the previous batch to this broker, or may have sent it to a former leader. If the log
+    /// does not have that batch, the producer will send it again, and it must be appended first.
     Sent,
     /// The batch is a coordinator's. Those have no sequences.
     Unnumbered,

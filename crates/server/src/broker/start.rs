@@ -252,6 +252,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         client_metrics: ClientMetrics::new(host.clone(), shows_clients, max_push_bytes),
         mqtt_claims: OnceLock::new(),
         budgets: Budgets::new(budget_plan(&resources.config)),
+        deferred_batches: Default::default(),
         long_answers: tokio::sync::Semaphore::new(crate::api::metadata::MAX_ENCODING_THREADS),
         tls: resources.security.tls.clone(),
         config,

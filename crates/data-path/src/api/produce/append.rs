@@ -206,6 +206,14 @@ impl PartitionTarget<'_> {
         }
     }
 
+    /// Whether the producer may have sent its previous batch to a former leader, and has not retried this one yet.
+    fn may_overtake(&self, id: PartitionId, header: &BatchHeader) -> bool {
+        header.has_producer_id()
+            && header.base_sequence.get() > 0
+            && self.epoch_of(id).is_ok_and(|epoch| epoch.get() > 0)
+            && !self.context.node.deferred_batches.contains(id, header)
+    }
+
     fn epoch_of(&self, id: PartitionId) -> Result<LeaderEpoch, ErrorCode> {
         Ok(self.image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch)
     }
@@ -256,7 +264,10 @@ impl PartitionTarget<'_> {
             return Err(PartitionError::with(ErrorCode::KafkaStorageError, refusal.why));
         }
         let size = batch.size();
-        let records = batch.header().record_count;
+        let header = *batch.header();
+        let records = header.record_count;
+        let may_overtake = previous == PreviousBatch::Unknown && self.may_overtake(id, &header);
+        let previous = if may_overtake { PreviousBatch::Sent } else { previous };
         let resent = Resent::find(&replica, batch.header(), batch.bytes());
         schemas::admit(&self.schemas, &replica, resent.is_some())?;
         let checked = checked.filter(|checked| {
@@ -270,7 +281,13 @@ impl PartitionTarget<'_> {
         };
         let (appended, epoch) = match appended {
             Ok(appended) => appended,
-            Err(failure) => return Ok(append_failed(failure, name, index)),
+            Err(failure) => {
+                let (sent, outcome) = append_failed(failure, name, index);
+                if may_overtake && sent == SendOutcome::PreviousMissing {
+                    context.node.deferred_batches.insert(id, &header);
+                }
+                return Ok((sent, outcome));
+            }
         };
         context.node.metrics.batches_appended(replica.traffic(), size, records);
         let resent =
