@@ -1,4 +1,4 @@
-//! A drain is refused, interrupted, killed, resumed and taken back under load. Then a dead broker is
+//! A drain is refused, interrupted, continued without its command and its controller, and taken back under load. Then a dead broker is
 //! drained, and comes back with an empty disk. (R13, R20)
 
 use std::time::Duration;
@@ -9,6 +9,8 @@ use millrace_testkit::{Cluster, NodeId, Options, wait};
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
 use serde_json::{Value, json};
+
+use crate::cluster_balances_itself::wait_for_job;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -34,7 +36,7 @@ fn broker_drained() {
     let first = workload.assignment(&[]);
     succeed(cluster, &format!("configs --broker 1 --alter --add-config {OWN_RATE}"));
     fail(cluster, "broker drain 9 --yes", "no broker 9");
-    fail(cluster, "broker drain 3 4 5 --yes", "Too few brokers");
+    fail(cluster, "broker drain 3 4 5 --yes", "too few brokers");
     fail(cluster, "broker drain 4", "Nothing was moved");
     fail(cluster, "rebalance --undo --yes", "no rollback plan");
 
@@ -42,12 +44,18 @@ fn broker_drained() {
     wait_at_rest(cluster, |replicas| replicas == first);
     let mut drain = cluster.start_tool(ENDLESS);
     drain.wait_output("Moved 0 of 6 partitions", MINUTE);
-    drain.kill();
+    drain.signal(Signal::HUP);
+    drain.wait(MINUTE).expect("the command ends with its terminal");
+    let controller = cluster.controller();
+    cluster.kill(controller);
+    cluster.restart(controller);
+    assert_eq!(wait_for_job(cluster, "drain of broker 4", "running")["throttle"], 1);
     succeed(cluster, "broker drain 4 --yes --batch 2 --throttle 1G --stop-timeout 0");
     // Broker 3 is as empty as broker 5, but in the rack of broker 1.
     wait_at_rest(cluster, |all| {
         all.iter().all(|replicas| replicas.contains(&5) && replicas.len() == 3)
     });
+    cluster.wait_in_sync(TOPIC, MINUTE);
     succeed(cluster, "broker drain 4 --undo --yes");
     wait_at_rest(cluster, |replicas| replicas == first);
 
@@ -58,9 +66,9 @@ fn broker_drained() {
 fn interrupted(cluster: &Cluster) {
     let mut drain = cluster.start_tool(ENDLESS);
     drain.wait_output("Moved 0 of 6 partitions", MINUTE);
-    assert_eq!(throttles(cluster).len(), 2 * 5, "four brokers and the topic");
+    assert_eq!(throttles(cluster), [OWN_RATE], "a job edits no setting");
     fail(cluster, ENDLESS, "Another command is using");
-    fail(cluster, "rebalance --yes", "is already being reassigned");
+    fail(cluster, "rebalance --yes", "The drain of broker 4 is running");
     fail(cluster, "cluster unregister --id 4", "still has 6 replica(s)");
     fail(cluster, "topics --create --topic new --replica-assignment 4", "cordoned");
     let topic = NewTopic {

@@ -60,15 +60,17 @@ fn commands_handle_topics_in_bulk() {
     // All topics are complete now.
     watched.run("restore archive", &[("CreateTopics", 0), ("DescribeConfigs", 10), few[3]]);
 
-    // About 800 partitions move, in two batches. A forwarded request may count on two nodes.
-    let few = [("ElectLeaders", 8), ("DescribeConfigs", 20), ("IncrementalAlterConfigs", 50)];
+    // About 800 partitions move in one job. A forwarded request may count on two nodes.
+    let few = [
+        ("ElectLeaders", 0),
+        ("DescribeLogDirs", 0),
+        ("AlterMoves", 2),
+        ("IncrementalAlterConfigs", 2),
+    ];
     watched.run("broker drain 3 --yes --throttle 1G --stop-timeout 0", &few);
     watched.wait_for("topics --describe", "throttled", 0);
     watched.wait_for("log-dirs --describe --broker-list 3", "device-", 0);
-
-    // Without a throttle they go in one batch. Each broker is asked for its directories, and each of
-    // the two leaders for sizes.
-    watched.run("broker drain 3 --yes --undo", &[("DescribeLogDirs", 5), ("ElectLeaders", 2)]);
+    watched.run("broker drain 3 --yes --undo", &few);
 }
 
 impl Watched {

@@ -44,7 +44,13 @@ fn one_disk_is_slow() {
     let state_file = folder.path().join("rebalance.json");
     let rebalance = format!("rebalance --yes --state-file {}", state_file.display());
     let said = output_within(run.cluster.tool(&rebalance), MINUTE);
-    assert!(String::from_utf8_lossy(&said.stderr).contains("cannot lead now"), "{said:?}");
+    let plan = String::from_utf8_lossy(&said.stdout);
+    let row = plan
+        .lines()
+        .find(|line| line.starts_with(&slow.to_string()))
+        .expect("a row for each broker");
+    assert!(said.status.success() && row.contains("slow") && !row.contains("->"), "{said:?}");
+    assert!(run.cluster.tool_output("broker list").unwrap().contains("up,slow"));
 
     for id in run.cluster.all_but(slow) {
         run.strike(id, Cluster::stop);

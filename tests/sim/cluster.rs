@@ -414,6 +414,7 @@ impl Cluster {
         };
         nodes.len() == self.brokers.len()
             && nodes.iter().all(registered)
+            && image.job().is_none()
             && nodes.iter().all(|(_, node)| node.quorum.is_complete())
             && self.every_partition(&image, |partition| {
                 partition.leader.is_some()

@@ -65,6 +65,8 @@ pub enum Feature {
     PlainStart,
     /// In a run with a wrong node, the connections between nodes are reset now and then.
     Resets,
+    /// The balancer replaces a broker after a second, and an administrator starts and cancels jobs.
+    Balancer,
 }
 
 /// Every kind, with its name on the command line.
@@ -83,7 +85,7 @@ pub const KINDS: [(Kind, &str); 11] = [
 ];
 
 /// A seed draws in this order. So a feature that is added at the end leaves the other draws as they are.
-const FEATURES: [(Feature, &str); 16] = [
+const FEATURES: [(Feature, &str); 17] = [
     (Feature::Pipelines, "pipelines"),
     (Feature::BitsFlip, "bits-flip"),
     (Feature::Moves, "moves"),
@@ -100,6 +102,7 @@ const FEATURES: [(Feature, &str); 16] = [
     (Feature::Encryption, "encryption"),
     (Feature::PlainStart, "plain-start"),
     (Feature::Resets, "resets"),
+    (Feature::Balancer, "balancer"),
 ];
 
 const NEVER: u32 = 0;
@@ -158,6 +161,10 @@ impl Kind {
             (Feature::Encryption, _) => 24,
             (Feature::PlainStart, _) => 33,
             (Feature::Resets, Kind::WrongNode) => 50,
+            (
+                Feature::Balancer,
+                Kind::Ordinary | Kind::Short | Kind::Transactions | Kind::Tiers | Kind::Erasure,
+            ) => 30,
             _ => NEVER,
         }
     }
@@ -251,7 +258,9 @@ impl Recipe {
         if let Some((_, name)) = FEATURES.iter().find(is_refused) {
             return Err(format!("this kind of run cannot have {name}"));
         }
-        if self.fixed.has(Feature::Moves) && self.fixed.has(Feature::BitsFlip) {
+        if (self.fixed.has(Feature::Moves) || self.fixed.has(Feature::Balancer))
+            && self.fixed.has(Feature::BitsFlip)
+        {
             return Err("a run cannot have both moves and bits-flip".to_owned());
         }
         Ok(self)
@@ -265,8 +274,10 @@ impl Recipe {
             let is_drawn = rng.random_range(0..ALWAYS) < percent && self.drawn.has(feature);
             let fits = match feature {
                 // A flipped bit is looked for on the broker that had it.
-                Feature::Moves => !features.has(Feature::BitsFlip),
-                Feature::BitsFlip => !features.has(Feature::Moves),
+                Feature::Moves | Feature::Balancer => !features.has(Feature::BitsFlip),
+                Feature::BitsFlip => {
+                    !features.has(Feature::Moves) && !features.has(Feature::Balancer)
+                }
                 Feature::PlainStart => features.has(Feature::Encryption),
                 _ => true,
             };

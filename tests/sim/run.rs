@@ -155,7 +155,7 @@ fn note_draws(book: &mut Book, plan: Plan, weather: &Weather) {
     book.loses_disks = weather.loses_disks();
     book.bits_flip = plan.has(Feature::BitsFlip);
     book.pipelines = plan.has(Feature::Pipelines);
-    book.moves = plan.has(Feature::Moves);
+    book.moves = plan.has(Feature::Moves) || plan.has(Feature::Balancer);
     book.has_idle_partitions = plan.has(Feature::Dormancy);
 }
 

@@ -7,6 +7,7 @@ pub mod dormancy;
 mod drill;
 pub mod erasure;
 mod groups;
+pub mod jobs;
 mod moves;
 mod pipelines;
 mod producers;
@@ -175,6 +176,9 @@ impl Client {
     pub async fn work(self, plan: Plan, administers: bool) {
         if administers && plan.has(Feature::Transactions) {
             transactions::spawn(&self);
+        }
+        if administers && plan.has(Feature::Balancer) {
+            self.host.tasks.spawn(jobs::keep_balancing(self.clone()));
         }
         if plan.kind.is_lean() {
             return;

@@ -5,8 +5,17 @@ use std::process::Command;
 
 use crate::source::Tree;
 
-const PURE: &[&str] =
-    &["model", "protocol", "metadata", "queue", "coordinator", "security", "decode", "schemas"];
+const PURE: &[&str] = &[
+    "model",
+    "protocol",
+    "placement",
+    "metadata",
+    "queue",
+    "coordinator",
+    "security",
+    "decode",
+    "schemas",
+];
 
 /// What a pure crate must not even link: with these in reach, time, I/O or chance creep in.
 const IMPURE: &[&str] =
@@ -16,7 +25,8 @@ const IMPURE: &[&str] =
 const ARROWS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("protocol", &["model"]),
-    ("metadata", &["model"]),
+    ("placement", &["model"]),
+    ("metadata", &["model", "placement"]),
     ("queue", &["model"]),
     ("coordinator", &["model", "protocol", "queue"]),
     ("schemas", &["model", "protocol", "coordinator", "decode"]),
@@ -87,6 +97,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "placement",
             "data-path",
             "config",
             "coordinator-runtime",
@@ -112,6 +123,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "tools",
         &[
+            "placement",
             "command-support",
             "decode",
             "schemas",

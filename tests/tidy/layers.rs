@@ -4,8 +4,8 @@ use crate::circles::uses_by_crate;
 use crate::source::Tree;
 
 /// From the top. Each is a top-level module.
-const LAYERS: [&str; 8] =
-    ["broker", "http", "listener", "api", "node", "access", "net", "telemetry"];
+const LAYERS: [&str; 9] =
+    ["broker", "http", "listener", "api", "moves", "node", "access", "net", "telemetry"];
 
 /// Top-level modules that are no layer, and uses of a layer above.
 pub fn broken(tree: &Tree) -> Vec<String> {

@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &str, &str)] = &[
     ("Run a node", "format start stop storage health config gateway", "random-uuid"),
     (
         "Operate a cluster",
-        "configs broker rebalance quorum features bench",
+        "configs broker rebalance moves quorum features bench",
         "reassign-partitions leader-election cluster log-dirs client-metrics",
     ),
     (

@@ -5,6 +5,7 @@ pub mod configs;
 pub mod erasures;
 pub mod features;
 pub mod log_dirs;
+pub mod moves;
 pub mod nodes;
 pub mod pages;
 pub mod partitions;

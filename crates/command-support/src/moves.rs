@@ -1,4 +1,5 @@
-//! Where the replicas of a cluster are. Drains, rebalances and the console plan their moves from it.
+//! Where replicas are, and the jobs that move them. The controller plans the moves.
 
+pub mod jobs;
 pub mod layout;
 pub mod survey;

@@ -201,6 +201,29 @@ pub struct Limits {
 }
 
 impl Config {
+    /// The value of `cordoned.log.dirs`.
+    pub fn cordoned_log_dirs(&self) -> String {
+        let entries: Vec<&str> = self.settings.get(broker::CORDONED_LOG_DIRS);
+        entries.join(",")
+    }
+
+    /// Checks a value of `cordoned.log.dirs` for this node.
+    ///
+    /// # Errors
+    /// If it names a path that is no log directory, which would cordon nothing.
+    pub fn check_cordons(&self, list: &str) -> Result<(), ConfigError> {
+        let is_known =
+            |entry: &&str| self.log_dirs.iter().any(|path| path == std::path::Path::new(entry));
+        let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        let missing = Vec::from_iter(entries.filter(|entry| !is_known(entry))).join(", ");
+        if missing.is_empty() || list.trim() == "*" || !self.is_broker {
+            return Ok(());
+        }
+        Err(ConfigError(format!(
+            "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {missing}"
+        )))
+    }
+
     /// Checks the settings of a start. Returns with them the warnings to log.
     ///
     /// # Errors

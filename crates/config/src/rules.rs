@@ -121,10 +121,6 @@ fn validate_broker(name: &str, stored: &Properties, settings: &Properties) -> Re
         let Some(row) = row_of(name) else { continue };
         row.check(Some(value)).map_err(invalid_request)?;
     }
-    if settings.get("cordoned.log.dirs").is_some_and(|value| !matches!(value.trim(), "" | "*")) {
-        let why = "Millrace cordons only whole brokers; set cordoned.log.dirs=*.";
-        return Err(invalid_config(why.to_owned()));
-    }
     let set = Settings::default().with_dynamic(settings, &Properties::new());
     super::limits(&set).map(drop).map_err(|error| invalid_request(error.0))
 }

@@ -93,9 +93,6 @@ impl<'a> Unsupported<'a> {
         let setting = self.sources.spelling(name).to_owned();
         match row.map(|row| (row.effect, row.name == name || takes_prefix(row))) {
             Some((Effect::StopsStart, _)) => self.features.push(setting),
-            Some(_) if name == "cordoned.log.dirs" => self.warnings.push(format!(
-                "The setting {setting} has no effect at a start; set it with kafka-configs.sh."
-            )),
             Some((Effect::Enforced, true)) => {}
             Some((Effect::Enforced, false)) if is_own_security(name) => self.features.push(setting),
             Some(_) => {

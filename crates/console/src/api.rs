@@ -118,6 +118,8 @@ routes! {
     POST "moves/start" => reassign::start, "topic items";
     POST "moves/cancel" => moves::cancel, "topic partition";
     POST "moves/cancel-all" => moves::cancel_all, "";
+    POST "moves/cancel-job" => moves::cancel_job, "id";
+    POST "moves/resume" => moves::resume, "";
     GET "quotas" => quotas::list, "q skip limit";
     POST "quotas/alter" => quotas::alter, "entity changes";
     GET "configs" => configs::describe, "kind name";

@@ -226,6 +226,18 @@ declare namespace Api {
     end: Long | null;
   }
   /** The changes that can fail in some partitions only. They answer with an `Outcome`. */
+  interface Job {
+    id: string;
+    title: string;
+    automatic: boolean;
+    state: "running" | "complete" | "stopped" | "cancelled";
+    summary: string;
+    reason: string | null;
+  }
+  interface Jobs {
+    jobs: Job[];
+    balancer: { mode: string; paused: boolean; note: string | null };
+  }
   type PartialChange = "topics/empty" | "moves/start" | "moves/cancel-all";
   interface Outcome {
     done: number;
@@ -475,7 +487,7 @@ declare namespace Api {
     mirror: MirrorDetails;
     "mirror/groups": Page<MirrorGroup>;
     "moves/preview": MovePlan;
-    moves: Page<Move> & Progress & { moving: number };
+    moves: Page<Move> & Progress & { moving: number; cluster: Jobs | null };
     subjects: Page<SubjectRow>;
     "subjects/names": Page<string>;
     "subjects/of-topic": TopicSubjects;
@@ -523,6 +535,8 @@ declare namespace Api {
     "moves/start": { topic: string; items: PlannedMove[] };
     "moves/cancel": { topic: string; partition: number };
     "moves/cancel-all": {};
+    "moves/cancel-job": { id: string };
+    "moves/resume": {};
     "quotas/alter": { entity: QuotaEntity; changes: Record<string, string | null> };
     "configs/alter": Resource & { changes: Record<string, string | null> };
     "acls/create": Acl;

@@ -4,6 +4,7 @@ pub mod budgets;
 pub mod deferred_batches;
 pub mod fetch_sessions;
 pub(crate) mod image_cache;
+pub mod move_state;
 pub mod slow_state;
 
 use std::sync::{Arc, OnceLock};
@@ -31,6 +32,7 @@ use crate::net::tls::NodeTls;
 use crate::node::budgets::Budgets;
 use crate::node::deferred_batches::DeferredBatches;
 use crate::node::fetch_sessions::FetchSessionCache;
+use crate::node::move_state::MoveState;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::metrics::Metrics;
 
@@ -67,6 +69,8 @@ pub struct Node {
     pub budgets: Budgets,
     /// The batches that were deferred because a former leader may have lost their predecessors.
     pub deferred_batches: DeferredBatches,
+    /// The progress of the running job, on the active controller.
+    pub moves: MoveState,
     /// A permit for each thread that may work on a long answer.
     pub long_answers: tokio::sync::Semaphore,
     /// The keys and certificates of the node's listeners.

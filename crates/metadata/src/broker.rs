@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation};
+use millrace_placement::Standing;
 
 use crate::feature::{self, FeatureRange, OLDEST_LEVEL, names};
 use crate::partition::UNASSIGNED_DIRECTORY;
@@ -46,6 +47,10 @@ pub struct Broker {
     pub directories: Vec<DirectoryId>,
     /// The online log directories that are degraded.
     pub degraded: DegradedDirectories,
+    /// The online log directories that should get no new replicas.
+    pub marks: DirectoryMarks,
+    /// Whether the balancer may give replicas to the broker while it has none.
+    pub share: Share,
     /// A fenced broker leads nothing, joins no ISR and is shown to no client.
     pub fenced: bool,
     /// In controlled shutdown: hands over what it leads and joins no ISR.
@@ -83,6 +88,24 @@ impl Broker {
         };
         let DegradedDirectories { low_space, slow_sync } = &self.degraded;
         Degradation { low_space: is_among(low_space), slow_sync: is_among(slow_sync) }
+    }
+
+    /// Whether a directory is cordoned by its path or is slow, so that no move may go there.
+    pub(crate) fn is_closed(&self, directory: DirectoryId) -> bool {
+        self.marks.cordoned.contains(&directory) || self.degraded.slow_sync.contains(&directory)
+    }
+
+    /// How well the best directory that is not cordoned can take new replicas.
+    pub(crate) fn standing(&self) -> Standing {
+        let standing = |directory: &DirectoryId| match directory {
+            _ if self.fenced => Standing::Fenced,
+            _ if self.degraded.low_space.contains(directory) => Standing::Full,
+            _ if self.degraded.slow_sync.contains(directory) => Standing::Slow,
+            _ if self.marks.above_limit.contains(directory) => Standing::AboveLimit,
+            _ => Standing::Healthy,
+        };
+        let open = self.directories.iter().filter(|one| !self.marks.cordoned.contains(one));
+        open.map(standing).min().unwrap_or(Standing::Fenced)
     }
 
     /// Where a new replica goes: the only directory, or left to the broker to choose.
@@ -132,6 +155,36 @@ impl DegradedDirectories {
         self.low_space.iter().all(|d| other.low_space.contains(d))
             && self.slow_sync.iter().all(|d| other.slow_sync.contains(d))
     }
+}
+
+/// The log directories of a broker that should get no new replicas. Unlike [`DegradedDirectories`], the marks cause no
+/// elections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DirectoryMarks {
+    /// The directories that are fuller than `millrace.balancer.disk.percent`.
+    pub above_limit: Vec<DirectoryId>,
+    /// The directories that `cordoned.log.dirs` names.
+    pub cordoned: Vec<DirectoryId>,
+}
+
+impl DirectoryMarks {
+    /// Only the entries for `directories`, in that order.
+    pub(crate) fn among(&self, directories: &[DirectoryId]) -> DirectoryMarks {
+        let keep = |list: &[_]| directories.iter().copied().filter(|d| list.contains(d)).collect();
+        DirectoryMarks { above_limit: keep(&self.above_limit), cordoned: keep(&self.cordoned) }
+    }
+}
+
+/// What the balancer knows of a broker's share of the replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Share {
+    /// An operator has moved replicas off the broker, or may have done so. Once it is empty, the balancer leaves it empty.
+    #[default]
+    Unknown,
+    /// The broker has joined a cluster with partitions, and the balancer has yet to fill it.
+    Awaited,
+    /// The broker has had its share, and no operator has moved a replica off it since.
+    Given,
 }
 
 /// What is wrong with the online directory of a replica. Values sort from healthy to worst, and the

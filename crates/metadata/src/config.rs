@@ -18,6 +18,10 @@ pub mod names {
     pub const REMOTE_LOG_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
     /// When a topic was restored from a backup. It is stored like a setting, but never described or copied.
     pub const RESTORE_TIME: &str = "millrace.restore.time.ms";
+    /// Whether a topic's replicas stay on their brokers when the cluster is balanced.
+    pub const PINNED: &str = "millrace.replicas.pinned";
+    /// The directories of a broker that get no new replicas; `*` is all of them.
+    pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
     /// Kafka's setting of a topic; 1 means fsync.
     pub const FLUSH_MESSAGES: &str = "flush.messages";
     /// Kafka's setting of a broker; 1 means fsync.

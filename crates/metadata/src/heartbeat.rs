@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_model::sickness::Measurements;
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
 
-use crate::broker::DegradedDirectories;
+use crate::broker::{DegradedDirectories, DirectoryMarks};
 
 /// A broker's periodic report to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct Heartbeat {
     pub offline_directories: Vec<DirectoryId>,
     /// The broker's directories that are low on space, and those that are slow by the fixed threshold.
     pub degraded: DegradedDirectories,
+    /// The broker's directories that should get no new replicas.
+    pub marks: DirectoryMarks,
     /// The speed of the broker's disks and links. `None` if the broker does not isolate sick brokers.
     pub measurements: Option<Measurements>,
     /// The broker must be asked before its leaderships move for being slow (REPL-37).

@@ -6,6 +6,7 @@ mod apply;
 mod delta;
 mod erasures;
 mod index;
+mod jobs;
 mod lost_majority;
 mod rows;
 mod security;
@@ -75,6 +76,7 @@ pub struct Image {
     security: security::Security,
     tiers: tiers::Tiers,
     erasures: ErasureState,
+    jobs: jobs::Jobs,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,
@@ -194,6 +196,11 @@ impl Image {
     /// How many replicas and leaderships a broker has.
     pub fn load(&self, broker: BrokerId) -> Load {
         self.index.loads.get(&broker).copied().unwrap_or_default()
+    }
+
+    /// The brokers that have replicas, also those that are not registered.
+    pub fn hosts(&self) -> impl Iterator<Item = BrokerId> {
+        self.index.loads.iter().filter(|(_, load)| load.replicas > 0).map(|(id, _)| *id)
     }
 
     /// The other brokers that can confirm the clock and the store of `broker` (REPL-33, TIER-23). A broker that

@@ -22,6 +22,8 @@ mod erasure;
 mod feature;
 mod heartbeat;
 mod image;
+mod job;
+pub mod moves;
 mod partition;
 mod quota;
 pub mod record;
@@ -29,7 +31,9 @@ mod sessions;
 mod unknown;
 
 pub use acl::{Acl, AclFilter, Acls, PatternFilter, Rights, Verdict};
-pub use broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
+pub use broker::{
+    Broker, ControllerRegistration, DegradedDirectories, DirectoryMarks, Listener, Share,
+};
 pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal, internal_topics};
@@ -43,6 +47,7 @@ pub use image::{
     ApplyError, Changed, Delta, ErasureState, Image, Load, PartitionDelta, SnapshotError,
     StateCount, StateDelta, Topic, tier_prefix,
 };
+pub use job::{BalancerState, Job, JobOutcome, JobRecord, Pace};
 pub use partition::{Partition, Recovery, SharedState, UNASSIGNED_DIRECTORY};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 pub use record::{

@@ -146,6 +146,11 @@ impl Shared {
 }
 
 impl SharedState {
+    /// The replicas at the end of a running reassignment.
+    pub fn target(&self) -> Vec<BrokerId> {
+        self.replicas.iter().copied().filter(|broker| !self.removing.contains(broker)).collect()
+    }
+
     /// The directory recorded for `broker`'s replica; `None` if it holds none.
     pub fn directory(&self, broker: BrokerId) -> Option<DirectoryId> {
         let place = self.replicas.iter().position(|r| *r == broker)?;

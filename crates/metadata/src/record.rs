@@ -18,6 +18,7 @@ use crate::broker::{Broker, ControllerRegistration};
 use crate::config::Resource;
 use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
 use crate::erasure::ErasureRecord;
+use crate::job::JobRecord;
 use crate::partition::Partition;
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
@@ -167,6 +168,8 @@ pub enum Record {
     Tier(TierRecord),
     /// An erasure changed.
     Erasure(ErasureRecord),
+    /// A job or the balancer changed.
+    Job(JobRecord),
 }
 
 /// A fact about tiered storage.

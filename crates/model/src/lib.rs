@@ -26,6 +26,7 @@ mod secret;
 pub mod sickness;
 mod situation;
 mod sorted;
+pub mod space;
 pub mod special_timestamps;
 mod tier;
 mod time;

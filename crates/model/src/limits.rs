@@ -144,6 +144,18 @@ pub const MAX_CLAIMS: usize = 2_000;
 /// well lead, at 100 bytes each.
 pub const MAX_SENT_PARTITIONS: usize = 10_000;
 
+/// Moves of one job. They fit into one batch of metadata records; a larger plan runs as several jobs.
+pub const MAX_JOB_MOVES: usize = 100_000;
+
+/// Moves in one metadata record.
+pub const MOVES_PER_RECORD: usize = 2_000;
+
+/// Ended jobs that the metadata keeps, so that a command finds the outcome of its job after the next one has begun.
+pub const MAX_JOB_OUTCOMES: usize = 8;
+
+/// Unregistered brokers that the balancer recognizes when they come back.
+pub const MAX_RETIRED_BROKERS: usize = 256;
+
 /// Batches for which a node remembers that it has deferred them, at about 200 bytes each. An entry is needed only
 /// until the client's retry, which takes a tenth of a second.
 pub const MAX_DEFERRED_BATCHES: usize = 20_000;

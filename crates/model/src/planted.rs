@@ -83,6 +83,10 @@ planted! {
     NoSequenceCheck,
     /// A broker forgets which batches of idempotent producers it refused.
     ForgottenRefusal,
+    /// The balancer replaces a broker as soon as it is down.
+    BalancerImpatient,
+    /// The balancer acts while several brokers are down.
+    BalancerIgnoresOutage,
     /// After a crash the torn end of a log is taken for whole batches.
     TornTailKept,
     /// Compaction takes a segment that the writer has not finished.

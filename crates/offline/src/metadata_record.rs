@@ -6,8 +6,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use millrace_metadata::{
-    Acl, Broker, Doubts, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record,
-    Recovery, Resource, SecurityRecord, TierRecord,
+    Acl, Broker, Doubts, ErasureRecord, FeatureRange, Job, JobRecord, Listener, Partition,
+    PartitionChange, Record, Recovery, Resource, SecurityRecord, TierRecord,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, Durability, PartitionId, Principal, Uuid,
@@ -132,6 +132,7 @@ fn fields(record: &Record) -> (&'static str, Value) {
         Record::Security(record) => security(record),
         Record::Tier(record) => tier(record),
         Record::Erasure(record) => erasure(record),
+        Record::Job(record) => job(record),
     }
 }
 
@@ -149,6 +150,27 @@ fn jump(leader_epochs: i32, producer_ids: i64) -> (&'static str, Value) {
 }
 
 /// The hashes of the keys are left out.
+fn job(record: &JobRecord) -> (&'static str, Value) {
+    let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
+    let of_job = |job: &Job| {
+        object! {
+            "jobId": job.id,
+            "title": job.title.as_str(),
+            "automatic": job.is_automatic,
+            "moves": job.moves,
+            "dropped": job.dropped,
+            "reason": job.reason.as_str(),
+        }
+    };
+    match record {
+        JobRecord::Job(job) => ("Job", of_job(job)),
+        JobRecord::Moves(moves) => ("JobMoves", object! {"moves": count(moves.len())}),
+        JobRecord::MovesEnded(ids) => ("JobMovesEnded", object! {"moves": count(ids.len())}),
+        JobRecord::Outcome(outcome) => ("JobOutcome", of_job(&outcome.job)),
+        JobRecord::Balancer(state) => ("Balancer", object! {"paused": state.is_paused}),
+    }
+}
+
 fn erasure(record: &ErasureRecord) -> (&'static str, Value) {
     let count = |records: u64| i64::try_from(records).unwrap_or(i64::MAX);
     match record {

@@ -33,6 +33,7 @@ pub mod hash;
 pub mod header;
 mod message;
 pub mod messages;
+pub mod moves;
 mod reader;
 mod records;
 pub mod report;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::stream::{StreamExt, poll_fn};
 use millrace_metadata::decide::{LogList, LogsByDirectory, Registration};
-use millrace_metadata::{DegradedDirectories, Refusal};
+use millrace_metadata::{DegradedDirectories, DirectoryMarks, Refusal};
 use millrace_model::liveness::Timeouts;
 use millrace_model::sickness::{HealthVerdict, Measurements};
 use millrace_model::{BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, Planted};
@@ -180,6 +180,17 @@ impl ControllerSession {
             offline.extend(directories.iter().map(|id| encode_uuid(id.0)));
             offline.sort();
             offline.dedup();
+        });
+    }
+
+    /// Reports which log directories should get no new replicas.
+    pub fn report_directory_marks(&self, marks: &DirectoryMarks) {
+        let encode = |ids: &[DirectoryId]| ids.iter().map(|id| encode_uuid(id.0)).collect();
+        self.heartbeat.send_if_modified(|heartbeat| {
+            let before = heartbeat.clone();
+            heartbeat.directories_above_limit = encode(&marks.above_limit);
+            heartbeat.cordoned_directories = encode(&marks.cordoned);
+            *heartbeat != before
         });
     }
 

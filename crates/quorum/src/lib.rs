@@ -83,7 +83,7 @@ use millrace_metadata::{Decision, Image, Sessions};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, Timestamp, limits, set_of};
 use millrace_rpc::proto::control::control_server::ControlServer;
 use millrace_rpc::proto::raft::raft_server::RaftServer;
-use millrace_rpc::{PeerIdentity, Routes};
+use millrace_rpc::{ChannelPurpose, PeerChannel, PeerIdentity, Routes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -183,6 +183,11 @@ impl Quorum {
     /// The address at which the other members call this node.
     pub fn address(&self) -> &NodeAddress {
         &self.0.member.options.place
+    }
+
+    /// A channel to the listener at which the quorum calls a member.
+    pub fn channel_to(&self, node: BrokerId) -> PeerChannel {
+        self.0.member.peers.channels.channel(node, ChannelPurpose::Control)
     }
 
     /// The newest image.

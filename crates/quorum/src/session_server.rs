@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, poll_fn};
 use millrace_metadata::decide::Heartbeat;
-use millrace_metadata::{DegradedDirectories, Refusal};
+use millrace_metadata::{DegradedDirectories, DirectoryMarks, Refusal};
 use millrace_model::liveness::{PeerState, session_timeout};
 use millrace_model::{BrokerEpoch, ImageVersion};
 use millrace_rpc::PeerIdentity;
@@ -114,6 +114,10 @@ impl SessionStream {
                 degraded: DegradedDirectories {
                     low_space: decode_directories(&beat.short_directories)?,
                     slow_sync: decode_directories(&beat.slow_directories)?,
+                },
+                marks: DirectoryMarks {
+                    above_limit: decode_directories(&beat.directories_above_limit)?,
+                    cordoned: decode_directories(&beat.cordoned_directories)?,
                 },
                 measurements: beat.measurements.as_ref().map(decode_measurements).transpose()?,
                 is_unprepared: beat.is_unprepared,

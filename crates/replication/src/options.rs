@@ -216,7 +216,7 @@ pub struct AssignedReplica {
     pub assignment: Assignment,
 }
 
-/// The limited traffic of a partition, by its topic's settings. Traffic to ISR members is never
+/// The limited traffic of a partition, by its topic's settings and by the running job. Traffic to ISR members is never
 /// limited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottledTraffic {
@@ -224,6 +224,8 @@ pub struct ThrottledTraffic {
     pub leading: bool,
     /// The followers to which it is limited (`follower.replication.throttled.replicas`).
     pub followers: Vec<BrokerId>,
+    /// The followers that the running job adds. The job's limits apply to them.
+    pub moved: Vec<BrokerId>,
 }
 
 /// The limits of throttled traffic, in bytes a second.
@@ -235,6 +237,12 @@ pub struct ThrottleRates {
     /// For each of these followers: this broker's share of the follower's limit
     /// (`follower.replication.throttled.rate`).
     pub followers: BTreeMap<BrokerId, u64>,
+    /// For all replicas together that the running job adds.
+    pub job_leading: Option<u64>,
+    /// For each follower to which the job adds replicas: this broker's share of the job's limit.
+    pub job_followers: BTreeMap<BrokerId, u64>,
+    /// Whether the job's limits leave out as many bytes as producers write to the moving partitions.
+    pub job_spares_writes: bool,
 }
 
 #[cfg(test)]

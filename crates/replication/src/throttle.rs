@@ -1,4 +1,4 @@
-//! Limits on what goes to followers that are not in sync (KIP-73).
+//! Limits on what goes to followers that are not in sync: those of KIP-73, and those of the running job.
 //!
 //! In Kafka, each broker limits its own traffic, since followers fetch. Here leaders send, so a
 //! leader applies both limits: its own, and its share of what the follower may receive. Only
@@ -28,17 +28,47 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
 /// The limits that apply to one follower of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AppliedLimits {
-    leading: bool,
-    follower: Option<BrokerId>,
+pub(crate) struct AppliedLimits([Option<Limit>; 4]);
+
+/// One limit of this broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Limit {
+    Leading,
+    Follower(BrokerId),
+    JobLeading,
+    JobFollower(BrokerId),
 }
 
 impl AppliedLimits {
     /// The limits for a follower that is not in sync; `None` if there are none.
     pub(crate) fn of(throttled: &ThrottledTraffic, follower: BrokerId) -> Option<AppliedLimits> {
-        let leading = throttled.leading;
-        let follower = throttled.followers.contains(&follower).then_some(follower);
-        (leading || follower.is_some()).then_some(AppliedLimits { leading, follower })
+        let is_moved = throttled.moved.contains(&follower);
+        let limits = [
+            throttled.leading.then_some(Limit::Leading),
+            throttled.followers.contains(&follower).then_some(Limit::Follower(follower)),
+            is_moved.then_some(Limit::JobLeading),
+            is_moved.then_some(Limit::JobFollower(follower)),
+        ];
+        limits.iter().any(Option::is_some).then_some(AppliedLimits(limits))
+    }
+}
+
+/// The bytes that producers have written to a partition while it is copied to one follower, less those that were sent
+/// in return.
+#[derive(Default)]
+pub(crate) struct WriteCredit {
+    log_bytes: Option<u64>,
+    bytes: u64,
+}
+
+impl WriteCredit {
+    /// How many of the `sent` bytes make up for writes, now that the log has `log_bytes`.
+    pub(crate) fn cover(&mut self, sent: u64, log_bytes: u64) -> u64 {
+        let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
+        self.bytes += log_bytes.saturating_sub(before);
+        let covered = self.bytes.min(sent);
+        self.bytes -= covered;
+        covered
     }
 }
 
@@ -49,8 +79,7 @@ pub(crate) struct Throttle(Mutex<Limits>);
 #[derive(Default)]
 struct Limits {
     rates: ThrottleRates,
-    leading: Option<TokenBucket>,
-    followers: BTreeMap<BrokerId, TokenBucket>,
+    buckets: BTreeMap<Limit, TokenBucket>,
 }
 
 impl Throttle {
@@ -60,15 +89,18 @@ impl Throttle {
         if limits.rates == rates {
             return false;
         }
-        let Limits { leading, followers, .. } = &mut *limits;
-        let keep = |old: Option<TokenBucket>, rate: u64| match old {
-            Some(old) if old.bytes_per_second() == rate => old,
-            _ => TokenBucket::new(rate, BURST, now),
-        };
-        *leading = rates.leading.map(|rate| keep(leading.take(), rate));
-        let mut old = std::mem::take(followers);
-        let kept = rates.followers.iter();
-        *followers = kept.map(|(id, rate)| (*id, keep(old.remove(id), *rate))).collect();
+        let mut wanted = Vec::from_iter(rates.leading.map(|rate| (Limit::Leading, rate)));
+        wanted.extend(rates.followers.iter().map(|(id, rate)| (Limit::Follower(*id), *rate)));
+        wanted.extend(rates.job_leading.map(|rate| (Limit::JobLeading, rate)));
+        wanted
+            .extend(rates.job_followers.iter().map(|(id, rate)| (Limit::JobFollower(*id), *rate)));
+        let mut old = std::mem::take(&mut limits.buckets);
+        for (limit, rate) in wanted {
+            let kept = old.remove(&limit).filter(|bucket| bucket.bytes_per_second() == rate);
+            limits
+                .buckets
+                .insert(limit, kept.unwrap_or_else(|| TokenBucket::new(rate, BURST, now)));
+        }
         limits.rates = rates;
         true
     }
@@ -79,27 +111,23 @@ impl Throttle {
     /// When to ask again, if none may be.
     pub(crate) fn room(&self, limited: AppliedLimits, now: Instant) -> Result<u64, Instant> {
         let mut limits = self.0.lock();
-        let rooms = limits.buckets(limited).map(|bucket| room_in(bucket, now)).collect::<Vec<_>>();
-        match rooms.iter().filter_map(|room| room.err()).max() {
+        let rooms = limited.0.map(|limit| Some(room_in(limits.buckets.get_mut(&limit?)?, now)));
+        match rooms.iter().flatten().filter_map(|room| room.err()).max() {
             Some(until) => Err(until),
-            None => Ok(rooms.into_iter().flatten().min().unwrap_or(u64::MAX)),
+            None => Ok(rooms.into_iter().flatten().flatten().min().unwrap_or(u64::MAX)),
         }
     }
 
-    /// Counts bytes that were sent.
-    pub(crate) fn spend(&self, limited: AppliedLimits, bytes: usize, now: Instant) {
-        for bucket in self.0.lock().buckets(limited) {
-            bucket.spend(bytes as u64, now);
-            bucket.limit_debt(LONGEST_DEBT);
+    /// Counts bytes that were sent, of which `covered` make up for the writes of producers.
+    pub(crate) fn spend(&self, limited: AppliedLimits, bytes: u64, covered: u64, now: Instant) {
+        let Limits { rates, buckets } = &mut *self.0.lock();
+        for limit in limited.0.into_iter().flatten() {
+            let is_spared = rates.job_spares_writes && limit >= Limit::JobLeading;
+            if let Some(bucket) = buckets.get_mut(&limit) {
+                bucket.spend(if is_spared { bytes - covered } else { bytes }, now);
+                bucket.limit_debt(LONGEST_DEBT);
+            }
         }
-    }
-}
-
-impl Limits {
-    fn buckets(&mut self, limited: AppliedLimits) -> impl Iterator<Item = &mut TokenBucket> {
-        let leading = self.leading.as_mut().filter(|_| limited.leading);
-        let follower = limited.follower.and_then(|id| self.followers.get_mut(&id));
-        leading.into_iter().chain(follower)
     }
 }
 
@@ -121,6 +149,7 @@ mod tests {
         let throttled = ThrottledTraffic {
             leading,
             followers: if follower { vec![FOLLOWER] } else { Vec::new() },
+            moved: Vec::new(),
         };
         AppliedLimits::of(&throttled, FOLLOWER).unwrap()
     }
@@ -131,6 +160,7 @@ mod tests {
         let rates = ThrottleRates {
             leading,
             followers: follower.map(|rate| (FOLLOWER, rate)).into_iter().collect(),
+            ..ThrottleRates::default()
         };
         assert!(throttle.set(rates.clone(), now));
         assert!(!throttle.set(rates, now));
@@ -152,7 +182,7 @@ mod tests {
                 Ok(room) => {
                     let bytes = room.div_ceil(BATCH) * BATCH;
                     sent += bytes;
-                    throttle.spend(limited, usize::try_from(bytes).unwrap(), now);
+                    throttle.spend(limited, bytes, 0, now);
                 }
                 Err(until) => {
                     assert!(until > now);
@@ -180,6 +210,32 @@ mod tests {
     }
 
     #[test]
+    fn the_default_throttle_of_a_job_is_added_to_the_writes_and_an_explicit_one_is_not() {
+        let moved = ThrottledTraffic { moved: vec![FOLLOWER], ..ThrottledTraffic::default() };
+        let limited = AppliedLimits::of(&moved, FOLLOWER).unwrap();
+        for (job_spares_writes, expected) in [(true, 8_000_000), (false, 2_000_000)] {
+            let (throttle, begin) = throttle(Some(1), Some(1));
+            let job_leading = Some(100_000);
+            throttle
+                .set(ThrottleRates { job_leading, job_spares_writes, ..Default::default() }, begin);
+            let mut credit = WriteCredit::default();
+            let mut sent = 0;
+            let mut now = begin;
+            while now < begin + Duration::from_secs(20) {
+                match throttle.room(limited, now) {
+                    Ok(bytes) => {
+                        let written = 300 * (now - begin).as_millis() as u64;
+                        throttle.spend(limited, bytes, credit.cover(bytes, written), now);
+                        sent += bytes;
+                    }
+                    Err(until) => now = until,
+                }
+            }
+            assert!(sent.abs_diff(expected) < expected / 20, "{sent}");
+        }
+    }
+
+    #[test]
     fn traffic_that_no_limit_names_is_free() {
         let (throttle, now) = throttle(Some(10), None);
         assert_eq!(throttle.room(limited(false, true), now), Ok(u64::MAX));
@@ -197,7 +253,7 @@ mod tests {
     #[test]
     fn the_smallest_limit_lets_a_batch_pass_in_ten_seconds() {
         let (throttle, now) = throttle(Some(0), None);
-        throttle.spend(limited(true, true), 1 << 20, now);
+        throttle.spend(limited(true, true), 1 << 20, 0, now);
         let until = throttle.room(limited(true, true), now).unwrap_err();
         assert!(until <= now + Duration::from_secs(11));
         assert_eq!(throttle.room(limited(true, true), until), Ok(1));

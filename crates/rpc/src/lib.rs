@@ -33,7 +33,8 @@ pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
     pub use millrace::{
-        activity, commits, control, gateways, queues, raft, replication, schemas, transactions,
+        activity, commits, control, disks, gateways, queues, raft, replication, schemas,
+        transactions,
     };
 }
 

@@ -310,9 +310,15 @@ async fn log_levels_change_beside_other_settings() {
     assert_eq!(show(&mut wire, LOGGER, "1", child).await, "INFO/6");
 
     let directory: Change<'_> = (BROKER, "1", &[("cordoned.log.dirs", SET, Some("/data"))]);
+    let missing = alter(&mut wire, false, &[directory]).await;
+    assert!(missing[0].ends_with("log.dirs or log.dir. Missing entries : /data"), "{missing:?}");
+    let fixed: Change<'_> = (BROKER, "1", &[("log.dirs", SET, Some("/data"))]);
     let size: Change<'_> = (BROKER, "", &[("message.max.bytes", SET, Some("800000"))]);
-    let whole = "40 Millrace cordons only whole brokers; set cordoned.log.dirs=*.";
-    assert_eq!(alter(&mut wire, false, &[directory, levels, size]).await, [whole, "0 ", "0 "]);
+    let answers = alter(&mut wire, false, &[fixed, levels, size]).await;
+    assert!(
+        answers[0].starts_with("42 Cannot update") && answers[1..] == ["0 ", "0 "],
+        "{answers:?}"
+    );
     assert_eq!(show(&mut wire, LOGGER, "1", child).await, "DEBUG/6");
     assert_eq!(alter(&mut wire, false, &[(LOGGER, "1", &[(parent, DELETE, None)])]).await, ["0 "]);
     assert_eq!(show(&mut wire, LOGGER, "1", child).await, "INFO/6");

@@ -151,6 +151,10 @@ pub(crate) struct Directory {
     pub(crate) low: AtomicBool,
     /// Less than half of the reserve is free.
     pub(crate) very_low: AtomicBool,
+    /// `cordoned.log.dirs` names the directory.
+    pub(crate) is_cordoned: AtomicBool,
+    /// The directory is fuller than `millrace.balancer.disk.percent`.
+    pub(crate) is_above_limit: AtomicBool,
     /// The condition that was reported last.
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.

@@ -6,17 +6,28 @@ use std::sync::Arc;
 
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
+use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::file_syncs::{BACKGROUND_GROUP, FileSyncs, unless_gone};
 use crate::files::Folder;
+use crate::index::SegmentIndex;
 use crate::names::{self, FileKind, MANIFEST};
 use crate::open_files::SegmentNumber;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::SegmentView;
+use crate::txn_index::TxnIndexWrite;
 
 /// Bytes copied by one call.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// The index entries of a frozen log's active segment that are only in memory. They are written into the copy alone,
+/// because the log's own directory may have no space left. The log writes them again after the move, at the same positions.
+pub(crate) struct UnwrittenIndexes {
+    pub(crate) base: Offset,
+    pub(crate) index: Option<SegmentIndex>,
+    pub(crate) transactions: Option<TxnIndexWrite>,
+}
 
 /// The copy of a log, as far as it is made.
 pub(crate) struct LogCopy {
@@ -109,6 +120,7 @@ impl LogCopy {
         &mut self,
         source: &Folder,
         segments: &[SegmentView],
+        indexes: &UnwrittenIndexes,
     ) -> Result<(), StorageError> {
         let mut names = source.list()?;
         names.retain(|name| !names::is_leftover(name) && name != MANIFEST);
@@ -131,7 +143,20 @@ impl LogCopy {
                 _ => self.copy_rest(source, name, 0)?,
             }
         }
+        self.add_indexes(indexes)?;
         self.sync()
+    }
+
+    fn add_indexes(&mut self, indexes: &UnwrittenIndexes) -> Result<(), StorageError> {
+        let UnwrittenIndexes { base, index, transactions } = indexes;
+        index.iter().try_for_each(|index| index.write(&self.target, *base, ""))?;
+        transactions.iter().try_for_each(|entries| entries.write(&self.target, *base))?;
+        let kinds =
+            [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex, FileKind::TxnChecksum];
+        let present = self.target.list()?;
+        let written = kinds.map(|kind| names::file(*base, kind));
+        self.unsynced.extend(written.into_iter().filter(|name| present.contains(name)));
+        Ok(())
     }
 
     fn copy_rest(&mut self, source: &Folder, name: &str, from: u64) -> Result<(), StorageError> {

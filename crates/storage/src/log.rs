@@ -555,15 +555,20 @@ impl Log {
     /// afterwards, even if they are empty. An empty segment gets none, since it may have no file itself. Does
     /// nothing if the segment is gone.
     pub(crate) fn write_index(&self, base: Offset) -> Result<(), StorageError> {
-        let index_of = |segment: &mut Segment| (segment.size > 0).then(|| segment.index.clone());
-        let index = self.state().segment_mut(base).and_then(index_of);
-        if let Some(index) = index.filter(|index| index.written_offsets != ALL_IN_FILE) {
+        if let Some(index) = self.unwritten_index(base) {
             index.write(&self.folder(), base, "")?;
             if let Some(segment) = self.state().segment_mut(base) {
                 segment.index.mark_written(index.offsets.len(), index.times.len());
             }
         }
         self.write_txn_index(base, true)
+    }
+
+    /// The index of a segment, unless the segment is empty or its files have all entries.
+    pub(crate) fn unwritten_index(&self, base: Offset) -> Option<crate::index::SegmentIndex> {
+        let index_of = |segment: &mut Segment| (segment.size > 0).then(|| segment.index.clone());
+        let index = self.state().segment_mut(base).and_then(index_of);
+        index.filter(|index| index.written_offsets != ALL_IN_FILE)
     }
 
     /// Submits a write job for the log, unless the writer has one.

@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
 use millrace_host::disk::Space;
+use millrace_model::space;
 
 use crate::directory::Directory;
 
@@ -22,11 +23,17 @@ fn reserve(setting: Option<u64>, total_bytes: u64) -> u64 {
     setting.unwrap_or_else(|| (total_bytes / AUTOMATIC_SHARE).min(AUTOMATIC_MOST))
 }
 
+/// The space of a directory at the last measurement.
+pub(crate) fn last_measured(directory: &Directory) -> space::Space {
+    let total = directory.total_bytes.load(Ordering::Acquire);
+    let reserve = reserve(directory.context.options.reserve_bytes, total);
+    space::Space { total, free: directory.free_bytes.load(Ordering::Relaxed), reserve }
+}
+
 /// The bytes that were free beyond the reserve at the last measurement.
 pub(crate) fn spare_bytes(directory: &Directory) -> u64 {
-    let total_bytes = directory.total_bytes.load(Ordering::Acquire);
-    let reserve = reserve(directory.context.options.reserve_bytes, total_bytes);
-    directory.free_bytes.load(Ordering::Relaxed).saturating_sub(reserve)
+    let space = last_measured(directory);
+    space.free.saturating_sub(space.reserve)
 }
 
 /// Measures the free space and decides whether appends are accepted; may wait for the disk.

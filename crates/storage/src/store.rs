@@ -127,8 +127,10 @@ pub struct DirectoryState {
     pub path: PathBuf,
     /// The directory's condition.
     pub health: DirectoryHealth,
-    /// Free bytes of its file system at the last measurement.
-    pub free_bytes: u64,
+    /// Its file system at the last measurement.
+    pub space: millrace_model::space::Space,
+    /// Whether the directory takes no new logs.
+    pub is_cordoned: bool,
 }
 
 impl DirectoryState {
@@ -203,7 +205,8 @@ impl Store {
             id: open.directory.id,
             path: open.directory.path.clone(),
             health: open.directory.health(),
-            free_bytes: open.directory.free_bytes.load(Ordering::Relaxed),
+            space: crate::space::last_measured(&open.directory),
+            is_cordoned: open.directory.is_cordoned.load(Ordering::Relaxed),
         };
         self.0.directories.iter().map(state).chain(self.0.lost.iter().cloned()).collect()
     }
@@ -230,6 +233,23 @@ impl Store {
             space.doing("measuring", &directory.path).inspect_err(|error| directory.fail(error))
         };
         self.0.blocking(measure).await
+    }
+
+    /// The bytes of the deleted logs that a directory has not removed yet; may wait for the disk.
+    pub async fn deleted_bytes(&self, id: DirectoryId) -> u64 {
+        let Some(open) = self.0.working().find(|open| open.directory.id == id) else { return 0 };
+        let folders = open.directory.trash.lock().folders();
+        self.0
+            .blocking(move |store| crate::trash::size_of(&*store.context.host.disk, &folders))
+            .await
+    }
+
+    /// Says which directories take no new logs, and which take them only if no other one can.
+    pub fn mark_directories(&self, cordoned: &[DirectoryId], above_limit: &[DirectoryId]) {
+        for OpenDirectory { directory, .. } in &self.0.directories {
+            directory.is_cordoned.store(cordoned.contains(&directory.id), Ordering::Relaxed);
+            directory.is_above_limit.store(above_limit.contains(&directory.id), Ordering::Relaxed);
+        }
     }
 
     /// Bytes in the tails of all logs.

@@ -43,6 +43,12 @@ impl Trash {
         self.waiting.insert((due, path), kind);
     }
 
+    /// The folders of deleted logs.
+    pub(crate) fn folders(&self) -> Vec<PathBuf> {
+        let folders = self.waiting.iter().filter(|(_, kind)| **kind == Kind::Directory);
+        folders.map(|((_, path), _)| path.clone()).collect()
+    }
+
     /// Takes out what is due. If the disk is full, everything is due.
     pub(crate) fn take_due(&mut self, now: Instant, is_full: bool) -> Vec<TrashItem> {
         let mut due = Vec::new();
@@ -66,4 +72,12 @@ pub(crate) fn remove(disk: &dyn Disk, items: &[TrashItem]) -> Result<(), Storage
         removed.doing("removing", path).if_exists()?;
     }
     Ok(())
+}
+
+/// The bytes of the files in these folders. What has been removed meanwhile counts as empty.
+pub(crate) fn size_of(disk: &dyn Disk, folders: &[PathBuf]) -> u64 {
+    let files = folders.iter().flat_map(|folder| {
+        disk.list(folder).unwrap_or_default().into_iter().map(|entry| folder.join(entry.name))
+    });
+    files.filter_map(|file| disk.stat(&file).ok()).map(|(bytes, _)| bytes).sum()
 }

@@ -69,7 +69,7 @@ pub(crate) enum Job {
     /// the log changed meanwhile.
     Replace(Box<Replacement>, Reply<u64>),
     /// Write the indexes of a log, which is in `LogMode::Moving`. Its files then stay as they are.
-    Freeze(Arc<Log>, Reply<()>),
+    Freeze(Arc<Log>, Reply<crate::file_copy::UnwrittenIndexes>),
     /// Switch a frozen log to its complete copy in another directory. The reply is the new path of the old folder.
     Relocate(Box<Relocation>, Reply<PathBuf>),
     /// Give the folder of a log, which is in `LogMode::Deleted`, this name. The reply is its path.

@@ -339,7 +339,7 @@ async fn appends_leave_a_reserve_for_retention() {
     };
     assert!(appended().await);
     let directory = store.directories().remove(0);
-    assert!(directory.health == LowSpace && directory.free_bytes > 4_000, "{directory:?}");
+    assert!(directory.health == LowSpace && directory.space.free > 4_000, "{directory:?}");
     // Appended batches are durable and can be read.
     let end = log.bounds().log_end;
     assert_eq!(log.bounds().durable_end, end);
@@ -370,7 +370,7 @@ async fn the_logs_of_coordinators_use_half_of_the_reserve() {
         }
         let directory = store.directories().remove(0);
         assert!(
-            directory.health == LowSpace && left.contains(&directory.free_bytes),
+            directory.health == LowSpace && left.contains(&directory.space.free),
             "{directory:?}"
         );
     }

@@ -117,6 +117,8 @@ verbs! {
     Broker(moves::drain::BrokerArgs) => moves::drain::run,
     /// Balance replicas, leaders and disk usage across the brokers
     Rebalance(moves::rebalance::MoveArgs) => moves::rebalance::run,
+    /// Show or cancel the moves that the cluster runs, or pause its balancer
+    Moves(moves::status::MovesArgs) => moves::status::run,
     /// Elect leaders of partitions
     LeaderElection(leader_election::LeaderElectionArgs) => leader_election::run,
     /// Print the sizes of replicas in each log directory

@@ -12,7 +12,7 @@ use crate::encryption::Encryption;
 use crate::plan::{Feature, Plan};
 use crate::trace::event;
 use crate::workload::transactions::STATE_PARTITIONS;
-use crate::workload::{dormancy, erasure};
+use crate::workload::{dormancy, erasure, jobs};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0cg";
@@ -90,6 +90,7 @@ impl Cluster {
         let tiers = self.tiers.as_ref().map_or("", |tiers| &tiers.plan.properties);
         let dormancy = dormancy::properties(self.plan, id);
         let parallel = parallel_properties(self.plan, id) + &journal_properties(self.plan, id);
+        let balancer = if self.plan.has(Feature::Balancer) { jobs::PROPERTIES } else { "" };
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();
@@ -97,6 +98,7 @@ impl Cluster {
         let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
             "{rack}{times}{scrub}{snapshots}{transactions}{churn}{erasure}{tiers}{dormancy}{parallel}\
+             {balancer}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              share.coordinator.state.topic.num.partitions=2\n\
              group.share.session.timeout.ms=3500\ngroup.share.record.lock.duration.ms=1500\n\

@@ -130,6 +130,7 @@ pub fn of(bug: Planted) -> Finder {
         | ReplayIgnoresKey
         | ReplayNotSynced
         | ErasureKeepsJournal => UnitTest("storage/tests/journal.rs"),
+        BalancerImpatient | BalancerIgnoresOutage => UnitTest("metadata/tests/metadata/jobs.rs"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),
 
         // Tiers and erasure.

@@ -51,25 +51,22 @@ fn a_list_that_lacks_entries_does_not_pass_for_whole() {
     let drain = &format!("millrace broker drain 1 {at} --dry-run");
     let whole = node.check(backup, 0, &["snapshot 1: 2 topic(s), 1 group(s)"]);
     assert!(!whole.contains("may not describe"));
-    node.check(drain, 1, &["Too few brokers"]);
 
     set((&["__consumer_offsets", "DESCRIBE"], DENIED));
     assert!(!node.check(backup, 0, &["snapshot 2: 2 topic(s)"]).contains("may not describe"));
-    node.check(drain, 1, &["This user may not describe 1 topic(s)"]);
     set((&["second"], DENIED));
     let lacks = ["snapshot 3 is saved, but lacks 1 topic(s) that the backup's user may not"];
     assert!(!node.check(&format!("{backup} --keep 1"), 1, &lacks).contains("Deleted"));
     node.check(&format!("{backup} --exclude other"), 1, &["may not describe"]);
     node.check(&format!("{backup} --topic '.*'"), 0, &["snapshot 5: 1 topic(s)"]);
-    node.check(drain, 1, &["This user may not describe 1 topic(s)"]);
+    // The controller plans, so the plan covers the hidden topics too.
+    node.check(drain, 1, &["3 partition(s) cannot move"]);
 
     // The node remembers a failure for a second, so each step fails what the step before did.
     set((&["second", r#""requestApiKey":9"#], FAILED));
     node.check(backup, 1, &["the list of committed offsets is incomplete"]);
     set((&["second"], FAILED));
-    for line in [backup, drain] {
-        node.check(line, 1, &["the list of topics is incomplete", "opa.authorizer.url"]);
-    }
+    node.check(backup, 1, &["the list of topics is incomplete", "opa.authorizer.url"]);
     set((&[r#""requestApiKey":16"#], FAILED));
     node.check(&format!("millrace groups {at} --list"), 1, &["the list of groups is incomplete"]);
 }

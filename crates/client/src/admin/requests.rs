@@ -17,6 +17,8 @@ macro_rules! admin_requests {
 admin_requests! {
     alter_client_quotas_request::AlterClientQuotasRequest
         => alter_client_quotas_response::AlterClientQuotasResponse;
+    alter_moves_request::AlterMovesRequest => alter_moves_response::AlterMovesResponse;
+    describe_moves_request::DescribeMovesRequest => describe_moves_response::DescribeMovesResponse;
     alter_replica_log_dirs_request::AlterReplicaLogDirsRequest
         => alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
     alter_user_scram_credentials_request::AlterUserScramCredentialsRequest

@@ -5,15 +5,33 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use millrace_client::admin::partitions::Reassignment;
 use millrace_client::{ClusterClient, TopicPartition};
-use millrace_command_support::moves::layout::Move;
-use millrace_command_support::moves::survey;
+use millrace_command_support::moves::{jobs, survey};
 use millrace_model::{BrokerId, ErrorCode, set_of};
+use millrace_protocol::messages::alter_moves_request::AlterMovesRequest;
+use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
+use millrace_protocol::messages::describe_moves_response::DescribeMovesResponse;
+use millrace_protocol::moves::action;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{Call, long, once_shown, sum};
 use crate::error::{Error, Kind, Result};
 use crate::limits::{CANCELS_AT_ONCE, MAX_PAGE_ROWS, OPTIONAL_CALL_TIMEOUT};
+use crate::params::invalid;
+
+/// A reassignment in progress.
+struct Move {
+    partition: TopicPartition,
+    from: Vec<BrokerId>,
+    to: Vec<BrokerId>,
+}
+
+impl Move {
+    /// The brokers that get a copy.
+    fn added(&self) -> impl Iterator<Item = BrokerId> {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+}
 
 /// The bytes of the moving replicas on each broker that has answered.
 struct Sizes(BTreeMap<BrokerId, BTreeMap<TopicPartition, i64>>);
@@ -37,16 +55,43 @@ pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
             "to": numbers(&running.to),
             "bytes": long(sizes.to_copy(running)),
             "copied": long(sizes.copied(running)),
-            "obstacle": layout.obstacle_or_else(running, "cancel the move"),
+            "obstacle": layout.obstacle(&running.partition, &running.to),
         })
     });
     Ok(json!({
         "total": total,
         "items": Value::from_iter(items),
+        "cluster": status_of(&client).await.as_ref().map(jobs::document),
         "moving": moves.len(),
         "bytes": long(sum(moves.iter().map(|running| sizes.to_copy(running)))),
         "copied": long(sum(moves.iter().map(|running| sizes.copied(running)))),
     }))
+}
+
+/// The jobs and the balancer; `None` if the cluster does not tell, as Kafka does not.
+async fn status_of(client: &ClusterClient) -> Option<DescribeMovesResponse> {
+    let request = DescribeMovesRequest::default();
+    timeout(OPTIONAL_CALL_TIMEOUT, client.describe_moves(&request)).await.ok()?.ok()
+}
+
+/// Cancels the job with the field `id`.
+pub async fn cancel_job(Call { client, params, .. }: Call) -> Result<Value> {
+    let job_id = params.text("id")?.parse().map_err(|_| invalid("id", "is not the id of a job"))?;
+    match client
+        .alter_moves(&AlterMovesRequest { action: action::CANCEL, job_id, ..Default::default() })
+        .await
+    {
+        Err(error) if error.code() == Some(ErrorCode::NoReassignmentInProgress) => {
+            Err(Kind::Conflict.because("The job has already ended; nothing was changed."))
+        }
+        cancelled => Ok(cancelled.map(|_| json!({}))?),
+    }
+}
+
+/// Lets the balancer resume.
+pub async fn resume(Call { client, .. }: Call) -> Result<Value> {
+    client.alter_moves(&AlterMovesRequest { action: action::RESUME, ..Default::default() }).await?;
+    Ok(json!({}))
 }
 
 /// Cancels the move of one partition.
@@ -66,9 +111,18 @@ pub async fn cancel(Call { client, params, .. }: Call) -> Result<Value> {
 
 /// Cancels all moves. The answer counts the refusals, and names the first of them.
 pub async fn cancel_all(Call { client, .. }: Call) -> Result<Value> {
+    let mut cancelled = 0;
+    // A job would start its next moves.
+    if let Some(job) = status_of(&client).await.as_ref().and_then(jobs::running) {
+        let request =
+            AlterMovesRequest { action: action::CANCEL, job_id: job.job_id, ..Default::default() };
+        match client.alter_moves(&request).await {
+            Err(error) if error.code() == Some(ErrorCode::NoReassignmentInProgress) => {}
+            outcome => cancelled += outcome.map(|_| job.moves_left)?,
+        }
+    }
     let active = client.list_reassignments().await?;
     let targets = Vec::from_iter(active.keys().map(|key| (key, None)));
-    let mut cancelled = 0;
     let mut failures = Vec::new();
     for batch in targets.chunks(CANCELS_AT_ONCE) {
         for ((topic, partition), result) in client.alter_reassignments(batch, true).await? {
@@ -130,5 +184,5 @@ fn move_of(
     let without = |left_out: &[BrokerId]| {
         Vec::from_iter(replicas.iter().copied().filter(|id| !left_out.contains(id)))
     };
-    Move { partition: key.clone(), from: without(adding), to: without(removing), bytes: 0 }
+    Move { partition: key.clone(), from: without(adding), to: without(removing) }
 }

@@ -237,7 +237,7 @@ impl<'a> Change<'a> {
     }
 
     fn min_insync(&self, state: &SharedState) -> usize {
-        self.settings.min_insync(state.replicas.len())
+        self.settings.min_insync(self.image.replicas_for_min_insync(state))
     }
 
     /// REPL-12: a replica that leaves the ISR stays eligible while the ISR is below the minimum. Nothing is

@@ -279,7 +279,8 @@ impl Draft {
             partition.leader_epoch = first_epoch.unwrap_or(partition.leader_epoch);
             let id = PartitionId { topic, index };
             self.push(Record::Partition { id, partition });
-            if replicas.iter().any(|replica| self.broker(*replica).is_slow()) {
+            // The rules of every election choose a healthy leader, and keep slow replicas out of the ISR.
+            if replicas.iter().any(|one| self.broker(*one).degraded != Default::default()) {
                 self.change_each(vec![id], |_| ());
             }
         }

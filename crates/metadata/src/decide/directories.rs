@@ -77,6 +77,15 @@ impl Draft {
         changed.into_iter().for_each(|id| self.avoid_degraded(id));
     }
 
+    /// Records which directories of a broker should get no new replicas.
+    pub(super) fn update_marks(&mut self, beat: &Heartbeat) {
+        let broker = self.broker(beat.id);
+        let marks = beat.marks.among(&broker.directories);
+        if marks != broker.marks {
+            self.push(Record::RegisterBroker(Broker { marks, ..broker.clone() }));
+        }
+    }
+
     /// Records which directories of a broker are degraded.
     ///
     /// Returns `None` if nothing changed, and otherwise whether the directories only improved.

@@ -43,6 +43,7 @@ pub fn heartbeat(
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
     draft.update_degraded(sessions, beat, now);
+    draft.update_marks(beat);
     let should_stop = draft.next_state(sessions, beat, now);
     let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);
     let caught_up = beat.image_version >= registered_at;

@@ -1,11 +1,12 @@
 //! Reassignment of replicas (REPL-15, KIP-455): start, replace, cancel. An ISR change completes a
 //! reassignment: once all target replicas are in sync, the others are removed.
 
-use millrace_model::{BrokerId, ErrorCode, PartitionId};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId};
 
 use super::place::check_uncordoned;
 use super::size_limits::check_new_replicas;
 use super::{Change, Decision, Draft, Refusal, refuse};
+use crate::broker::Share;
 use crate::image::Image;
 
 /// The target replicas of one partition.
@@ -19,6 +20,13 @@ pub struct Reassignment {
     pub replicas: Option<Vec<BrokerId>>,
     /// Whether the replication factor may change.
     pub may_change_factor: bool,
+}
+
+impl Reassignment {
+    /// The id of the partition, if its topic exists.
+    pub fn partition(&self, image: &Image) -> Option<PartitionId> {
+        Some(PartitionId { topic: image.topic_named(&self.topic)?.id, index: self.index })
+    }
 }
 
 /// Starts, replaces or cancels reassignments; each has its own answer, in order.
@@ -35,17 +43,27 @@ impl Draft {
     fn reassign(&mut self, asked: &Reassignment) -> Result<(), Refusal> {
         let Reassignment { topic, index, .. } = asked;
         let unknown = |why| refuse(ErrorCode::UnknownTopicOrPartition, why);
-        let Some(known) = self.image.topic_named(topic) else {
+        let Some(id) = asked.partition(&self.image) else {
             return unknown(format!("Unable to find a topic named {topic}."));
         };
-        let id = PartitionId { topic: known.id, index: *index };
-        if self.image.partition(id).is_none() {
+        let Some(partition) = self.image.partition(id) else {
             return unknown(format!("Unable to find partition {topic}:{index}."));
-        }
+        };
+        let before = partition.target().len();
         match &asked.replicas {
-            Some(target) => self.start_reassignment(id, target, asked.may_change_factor),
-            None => self.cancel_reassignment(id, topic),
+            Some(target) => {
+                self.check_assignment(target, None)?;
+                let after = target.len();
+                if !asked.may_change_factor && before != after {
+                    let why = format!("The replication factor is changed from {before} to {after}");
+                    return refuse(ErrorCode::InvalidReplicationFactor, why);
+                }
+                self.start_reassignment(id, target, &[], false)?;
+            }
+            None => self.cancel_reassignment(id)?,
         }
+        self.release_from_job(id);
+        Ok(())
     }
 
     /// The replica list becomes the target, followed by the replicas to remove.
@@ -53,21 +71,19 @@ impl Draft {
     /// If this replaces a running reassignment, the replicas that it was adding stay in `adding`, so
     /// a cancel restores the original assignment. Kafka forgets them, and a cancel there leaves too
     /// many replicas.
-    fn start_reassignment(
+    ///
+    /// New replicas go to their `directories`, or else where their broker chooses. `is_automatic` says that the balancer
+    /// asks.
+    pub(super) fn start_reassignment(
         &mut self,
         id: PartitionId,
         target: &[BrokerId],
-        may_change_factor: bool,
+        directories: &[(BrokerId, DirectoryId)],
+        is_automatic: bool,
     ) -> Result<(), Refusal> {
         self.check_assignment(target, None)?;
         let mut change = Change::of(&self.image, id);
         let present = change.next.replicas.clone();
-        let before = present.len() - change.next.removing.len();
-        let after = target.len();
-        if !may_change_factor && before != after {
-            let why = format!("The replication factor is changed from {before} to {after}");
-            return refuse(ErrorCode::InvalidReplicationFactor, why);
-        }
         let mut removing = present.clone();
         removing.retain(|replica| !target.contains(replica));
         removing.sort();
@@ -77,12 +93,19 @@ impl Draft {
         change.next.adding.extend(added);
         change.next.adding.sort();
         change.set_replicas([target, &removing[..]].concat());
-        change.next.removing = removing;
+        for (broker, directory) in directories.iter().filter(|(id, _)| !present.contains(id)) {
+            change.set_directory(*broker, *directory);
+        }
+        change.next.removing.clone_from(&removing);
         self.push_change(change.settle());
+        if !is_automatic {
+            removing.into_iter().for_each(|broker| self.set_share(broker, Share::Unknown));
+        }
         Ok(())
     }
 
-    fn cancel_reassignment(&mut self, id: PartitionId, topic: &str) -> Result<(), Refusal> {
+    pub(super) fn cancel_reassignment(&mut self, id: PartitionId) -> Result<(), Refusal> {
+        let topic = &self.image.topic(id.topic).expect("a partition has a topic").name;
         let mut change = Change::of(&self.image, id);
         if !change.next.is_reassigning() {
             let why = "No partition reassignment is in progress.";

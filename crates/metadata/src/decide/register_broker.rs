@@ -8,7 +8,7 @@ use millrace_model::{
 };
 
 use super::{Decision, Draft, Refusal, all_or_nothing, check_cluster_id, refuse};
-use crate::broker::{Broker, Listener};
+use crate::broker::{Broker, Listener, Share};
 use crate::feature::{self, FeatureRange};
 use crate::image::Image;
 use crate::partition::{Partition, UNASSIGNED_DIRECTORY};
@@ -134,6 +134,8 @@ impl Draft {
             epoch: self.image.next_broker_epoch(),
             incarnation: registration.incarnation,
             directories: registration.directories.clone(),
+            marks: known.map(|k| k.marks.among(&registration.directories)).unwrap_or_default(),
+            share: known.map_or_else(|| self.first_share(registration), |known| known.share),
             fenced: true,
             unknown: known.map(|k| k.unknown.clone()).unwrap_or_default(),
             ..Broker::default()
@@ -171,6 +173,19 @@ impl Draft {
                 }
             },
         );
+    }
+
+    /// A broker that an operator has unregistered is not new when it comes back with its disk.
+    fn first_share(&self, registration: &Registration) -> Share {
+        let retired = &self.image.balancer().retired;
+        let is_back = registration.directories.iter().any(|directory| retired.contains(directory));
+        if is_back || registration.clean_shutdown_epoch.is_some() {
+            Share::Unknown
+        } else if self.image.partition_count() == 0 {
+            Share::Given
+        } else {
+            Share::Awaited
+        }
     }
 
     /// REPL-14: those of the `listed` logs that an operator has moved off a directory which is gone are not empty.

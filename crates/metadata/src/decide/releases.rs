@@ -126,6 +126,10 @@ impl Draft {
     pub(super) fn raise_feature(&mut self, name: &str, level: i16) {
         if self.image.feature(name) < level {
             self.push(Record::FeatureLevel { name: name.into(), level });
+            if name == names::RECORDS && level == RELEASE_0_6 {
+                // From this level on, replicas that are being added do not raise the size that an ISR needs.
+                self.change_states(|_, state| !state.adding.is_empty(), |_| ());
+            }
         }
     }
 }

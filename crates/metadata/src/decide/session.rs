@@ -28,6 +28,7 @@ pub fn note_heartbeat(
     changes_state
         || broker.directories.iter().any(|online| beat.offline_directories.contains(online))
         || beat.degraded.among(&broker.directories).low_space != broker.degraded.low_space
+        || beat.marks.among(&broker.directories) != broker.marks
         || (sessions.has_slow_report(broker) && !sessions.due_slow_reports(image, now).is_empty())
 }
 

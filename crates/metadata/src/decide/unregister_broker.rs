@@ -2,9 +2,9 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::place::CORDONED_LOG_DIRS;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
+use crate::config::names::CORDONED_LOG_DIRS;
 use crate::image::Image;
 use crate::partition::SharedState;
 use crate::record::Record;
@@ -20,17 +20,18 @@ pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Ref
         return Decision::unchanged(refuse(ErrorCode::BrokerIdNotRegistered, why));
     };
     let mut draft = Draft::of(image);
-    if image.is_cordoned(id) {
+    if image.is_cordoned_whole(id) {
         if let left @ 1.. = image.load(id).replicas {
             let why = format!(
-                "Broker {id} is cordoned and still has {left} replica(s); move them, which needs \
-                 permission to describe their topics, or delete its {CORDONED_LOG_DIRS}."
+                "Broker {id} is cordoned and still has {left} replica(s); move them, or \
+                 delete its {CORDONED_LOG_DIRS}."
             );
             return Decision::unchanged(refuse(ErrorCode::InvalidRequest, why));
         }
         let name = CORDONED_LOG_DIRS.to_owned();
         draft.push(Record::Config { resource: Resource::broker(id), name, value: None });
     }
+    draft.retire(broker);
     draft.push(Record::UnregisterBroker { id, epoch: broker.epoch });
     let counts = |_: &Image, state: &SharedState| state.is_in_isr_or_elr(id);
     draft.change_states(counts, |change| {

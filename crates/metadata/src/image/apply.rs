@@ -155,6 +155,7 @@ impl Image {
             Record::Security(record) => self.security.write(record)?,
             Record::Tier(record) => self.tiers.write(record)?,
             Record::Erasure(record) => self.erasures.write(record)?,
+            Record::Job(record) => self.jobs.write(record)?,
         }
         Ok(())
     }

@@ -48,6 +48,8 @@ pub struct Delta {
     pub tiered_topics: Vec<TopicId>,
     /// Whether the cluster's home in the store, its claim to it, or the list of removed tiers, changed.
     pub tier_store: bool,
+    /// Whether a job began or ended, or has changed.
+    pub job: bool,
 }
 
 /// The partitions that differ between two images. One record can change a million of them, so they
@@ -85,6 +87,7 @@ impl Delta {
             tier_store: old.tiers.home != new.tiers.home
                 || old.tiers.owner != new.tiers.owner
                 || changes(&old.tiers.removed, &new.tiers.removed).next().is_some(),
+            job: old.job() != new.job(),
             ..Delta::default()
         };
         for change in changes(&old.topics, &new.topics) {
@@ -125,6 +128,7 @@ impl Delta {
             && self.tiers.is_empty()
             && self.tiered_topics.is_empty()
             && !self.tier_store
+            && !self.job
             && self.partitions.is_empty()
     }
 }

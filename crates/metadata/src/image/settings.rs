@@ -2,7 +2,7 @@
 //!
 //! A topic's value counts, or else the cluster's. A single broker's value never counts (REPL-12).
 
-use millrace_model::{Durability, SafetySetting, TopicName};
+use millrace_model::{BrokerId, Durability, SafetySetting, TopicName};
 
 use super::Image;
 use crate::config::{ReplicationSettings, Resource, names};
@@ -16,12 +16,36 @@ impl Image {
 
     /// `min.insync.replicas` of a partition: the smaller of the setting and the replica count.
     pub fn min_insync(&self, topic: &TopicName, partition: &SharedState) -> usize {
-        self.topic_settings(topic).min_insync(partition.replicas.len())
+        self.topic_settings(topic).min_insync(self.replicas_for_min_insync(partition))
     }
 
     /// As [`Image::min_insync`], for a partition of this image.
     pub fn min_insync_of(&self, partition: &Partition) -> usize {
-        self.settings_of(partition).min_insync(partition.replicas.len())
+        self.settings_of(partition).min_insync(self.replicas_for_min_insync(partition))
+    }
+
+    /// The number of replicas that caps `min.insync.replicas`. Those that a reassignment adds do not count: a partition with
+    /// one replica would refuse writes for as long as it is copied. Nodes of release 0.5.0 count them, and the leader
+    /// and the controller must agree (REPL-12).
+    pub(crate) fn replicas_for_min_insync(&self, state: &SharedState) -> usize {
+        if state.adding.is_empty() || !self.is_release_0_6_finalized() {
+            return state.replicas.len();
+        }
+        state.replicas.len().saturating_sub(state.adding.len()).max(1)
+    }
+
+    /// Whether all log directories of a broker are cordoned, so that it gets no new replicas (KIP-1066).
+    pub fn is_cordoned(&self, id: BrokerId) -> bool {
+        let has_only_cordoned = self.broker(id).is_some_and(|broker| {
+            let cordoned = &broker.marks.cordoned;
+            !cordoned.is_empty() && broker.directories.iter().all(|one| cordoned.contains(one))
+        });
+        has_only_cordoned || self.is_cordoned_whole(id)
+    }
+
+    /// Whether the dynamic `cordoned.log.dirs` of a broker is `*`. That holds at once, and also while the broker is down.
+    pub fn is_cordoned_whole(&self, id: BrokerId) -> bool {
+        self.config(&Resource::broker(id), names::CORDONED_LOG_DIRS).map(str::trim) == Some("*")
     }
 
     /// Whether a replica that may lack acknowledged records may lead partitions of the topic.

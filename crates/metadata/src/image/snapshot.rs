@@ -102,6 +102,7 @@ impl Image {
             .chain(self.security.records().map(Record::Security))
             .chain(self.tiers.records().map(Record::Tier))
             .chain(self.erasures.records().map(Record::Erasure))
+            .chain(self.jobs.records().map(Record::Job))
     }
 
     /// The snapshot of this image.

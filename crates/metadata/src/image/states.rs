@@ -101,7 +101,7 @@ impl Image {
         self.index.states.iter().map(move |(shared, &partitions)| {
             let state = &shared.state;
             let settings = shared.settings.or(inherited);
-            let min_insync = settings.min_insync(state.replicas.len());
+            let min_insync = settings.min_insync(self.replicas_for_min_insync(state));
             (
                 shared,
                 StateCount { state, partitions, min_insync, durability: settings.durability() },

@@ -6,6 +6,7 @@
 
 mod convert;
 mod erasures;
+mod jobs;
 mod security;
 mod tiers;
 
@@ -18,6 +19,7 @@ use prost::{Message, length_delimiter_len};
 
 use super::{Batch, DecodeError, Record, SecurityRecord, TierRecord, TooLarge};
 use crate::erasure::ErasureRecord;
+use crate::job::JobRecord;
 
 /// The error says why the payload is malformed.
 type Decoded<T> = Result<T, Box<dyn std::error::Error>>;
@@ -62,6 +64,11 @@ const NAMES: &[&str] = &[
     "EpochJump",
     "TierOwner",
     "TierHomeForgotten",
+    "Job",
+    "JobMoves",
+    "JobMovesEnded",
+    "JobOutcome",
+    "Balancer",
 ];
 
 /// The version that every record is written in today.
@@ -154,8 +161,15 @@ struct Node {
     node_listener: Option<String>,
     #[prost(btree_map = "string, string", tag = "14")]
     file_defaults: BTreeMap<String, String>,
+    #[prost(bytes = "vec", tag = "15")]
+    above_limit: Vec<u8>,
+    #[prost(bytes = "vec", tag = "16")]
+    cordoned: Vec<u8>,
+    /// 0 unknown, 1 awaited, 2 given.
+    #[prost(uint32, tag = "17")]
+    share: u32,
 }
-const NODE_TAGS: u32 = 14;
+const NODE_TAGS: u32 = 17;
 
 /// What happened to a broker under one registration.
 #[derive(Clone, PartialEq, Message)]
@@ -324,6 +338,11 @@ impl Record {
             Record::EpochJump { .. } => 36,
             Record::Tier(TierRecord::Owner(_)) => 37,
             Record::Tier(TierRecord::HomeForgotten) => 38,
+            Record::Job(JobRecord::Job(_)) => 39,
+            Record::Job(JobRecord::Moves(_)) => 40,
+            Record::Job(JobRecord::MovesEnded(_)) => 41,
+            Record::Job(JobRecord::Outcome(_)) => 42,
+            Record::Job(JobRecord::Balancer(_)) => 43,
         }
     }
 

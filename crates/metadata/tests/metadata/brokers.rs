@@ -122,6 +122,7 @@ fn beat(image: &Image, id: i32) -> Heartbeat {
         interval: Duration::from_millis(100),
         wants_fence: false,
         measurements: None,
+        marks: Default::default(),
         is_unprepared: false,
         wants_shutdown: false,
         offline_directories: vec![],

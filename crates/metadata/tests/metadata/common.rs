@@ -53,6 +53,8 @@ pub fn broker(id: i32, epoch: i64) -> Broker {
         features: FeatureRange::supported(),
         directories: vec![dir(id)],
         degraded: DegradedDirectories::default(),
+        marks: Default::default(),
+        share: Default::default(),
         fenced: false,
         shutting_down: false,
         registered_at: ImageVersion(0),

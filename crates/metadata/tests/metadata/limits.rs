@@ -59,6 +59,15 @@ fn broker() -> impl Strategy<Value = Broker> {
         id,
         epoch: BrokerEpoch(epoch),
         incarnation: Incarnation(incarnation),
+        marks: millrace_metadata::DirectoryMarks {
+            above_limit: lists.3.clone(),
+            cordoned: lists.4.clone(),
+        },
+        share: if flags.0 {
+            millrace_metadata::Share::Awaited
+        } else {
+            millrace_metadata::Share::Given
+        },
         listeners: lists.0,
         node_listener: rack.as_ref().map(|text| text.chars().rev().collect()),
         file_defaults: rack.iter().map(|text| (text.clone(), text.repeat(2))).collect(),

@@ -8,6 +8,7 @@ mod credentials;
 mod erasures;
 mod images;
 mod isr_changes;
+mod jobs;
 mod large_clusters;
 mod leadership;
 mod limits;

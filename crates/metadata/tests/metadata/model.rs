@@ -263,6 +263,7 @@ impl World {
             wants_shutdown,
             offline_directories: vec![],
             measurements: None,
+            marks: Default::default(),
             is_unprepared: false,
             degraded: DegradedDirectories {
                 low_space: if (self.image.version().get() / 3) % 4 == node as u64 {

@@ -64,6 +64,7 @@ fn an_older_broker_stays_fenced_until_it_registers_with_level_10() {
             interval: Duration::from_millis(100),
             wants_fence: false,
             measurements: None,
+            marks: Default::default(),
             is_unprepared: false,
             wants_shutdown: false,
             offline_directories: Vec::new(),

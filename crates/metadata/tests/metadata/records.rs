@@ -2,6 +2,7 @@
 
 use crate::common::*;
 use bytes::Bytes;
+use millrace_metadata::{BalancerState, Job, JobOutcome, JobRecord, Pace};
 use millrace_metadata::{
     Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, ErasedUpTo, Erasure,
     ErasureRecord, ErasureReport, FeatureRange, Listener, Partition, PartitionChange, QuotaEntity,
@@ -41,7 +42,7 @@ fn a_fulfilled_erasure_is_an_erased_topic_with_two_more_fields() {
 #[test]
 fn every_number_has_a_golden_record() {
     let numbers: Vec<u32> = golden().iter().map(|(r, _)| r.number()).collect();
-    assert_eq!(numbers, (1..=38).collect::<Vec<_>>());
+    assert_eq!(numbers, (1..=43).collect::<Vec<_>>());
 }
 
 fn check_refused(bytes: &[u8], why: &str) {

@@ -91,6 +91,7 @@ impl Cluster {
             wants_shutdown: self.stopping == Some(id),
             offline_directories: Vec::new(),
             degraded: DegradedDirectories::default(),
+            marks: Default::default(),
             measurements: self.isolates.then(|| self.measurements(id)),
             is_unprepared: !(self.confirms && self.verdicts[id as usize - 1].hands_over),
         };

@@ -43,6 +43,7 @@ fn beat(image: &Image, broker: i32, edit: impl FnOnce(&mut Heartbeat)) -> Vec<Re
         interval: Duration::from_millis(100),
         wants_fence: false,
         measurements: None,
+        marks: Default::default(),
         is_unprepared: false,
         wants_shutdown: false,
         offline_directories: Vec::new(),

@@ -13,7 +13,7 @@ use super::{Actions, LockedReplica, Replica};
 use crate::core::message::{Ack, Join};
 use crate::core::{Effects, Outgoing, Role};
 use crate::follower_stream::{FollowerStream, SendQueueKind};
-use crate::throttle::AppliedLimits;
+use crate::throttle::{AppliedLimits, WriteCredit};
 use crate::wire;
 
 /// The call by which a follower gets batches.
@@ -33,6 +33,7 @@ pub(crate) enum StreamKind {
 pub(crate) struct FollowerRoute {
     pub(crate) stream: Arc<FollowerStream>,
     pub(crate) kind: StreamKind,
+    credit: WriteCredit,
 }
 
 /// What to send to a follower next.
@@ -96,7 +97,11 @@ impl Replica {
             }
             if matches!(inner.core.role(), Role::Leader { .. }) {
                 inner.follower_routes.retain(|route| route.stream.peer != by.peer);
-                let route = FollowerRoute { stream: by.clone(), kind: StreamKind::Live };
+                let route = FollowerRoute {
+                    stream: by.clone(),
+                    kind: StreamKind::Live,
+                    credit: WriteCredit::default(),
+                };
                 inner.follower_routes.push(route);
             }
             inner.core.join(by.peer, join, log, fx);
@@ -224,7 +229,10 @@ impl Replica {
         let bytes = parts.iter().map(Bytes::len).sum();
         self.shared.metrics.sent.add(bytes, inner.adding.contains(&to));
         if let Some(limits) = inner.limits(to) {
-            self.shared.throttle.spend(limits, bytes, self.shared.host.clock.now());
+            let route = inner.follower_routes.iter_mut().find(|route| route.stream.peer == to);
+            let covered =
+                route.map_or(0, |route| route.credit.cover(bytes as u64, self.log().size_bytes()));
+            self.shared.throttle.spend(limits, bytes as u64, covered, self.shared.host.clock.now());
         }
         let dropped_end = self.log().dropped_end();
         Some(NextMessage::Batches(wire::append(self.id, next, parts, dropped_end), more))

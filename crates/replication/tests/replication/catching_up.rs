@@ -254,7 +254,7 @@ async fn catch_up_under_a_limit(setup: Setup, throttles: impl Fn(u64) -> Throttl
 
 #[test]
 fn a_throttled_leader_sends_no_more_than_it_may_from_the_disk() {
-    let throttled = ThrottledTraffic { leading: true, followers: Vec::new() };
+    let throttled = ThrottledTraffic { leading: true, ..Default::default() };
     let setup = Setup { throttled, ..narrow() };
     run(catch_up_under_a_limit(setup, |rate| ThrottleRates {
         leading: Some(rate),
@@ -264,7 +264,7 @@ fn a_throttled_leader_sends_no_more_than_it_may_from_the_disk() {
 
 #[test]
 fn a_throttled_follower_gets_no_more_than_it_may_from_memory() {
-    let throttled = ThrottledTraffic { leading: false, followers: vec![BrokerId(3)] };
+    let throttled = ThrottledTraffic { followers: vec![BrokerId(3)], ..Default::default() };
     let setup = Setup { throttled, ..Setup::default() };
     run(catch_up_under_a_limit(setup, |rate| ThrottleRates {
         followers: [(BrokerId(3), rate)].into(),

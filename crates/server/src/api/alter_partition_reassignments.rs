@@ -3,10 +3,11 @@
 //! - 1: whether the replication factor may change (KIP-860).
 //!
 //! The response is sent once the reassignments have started. ListPartitionReassignments shows their
-//! progress.
+//! progress. Unlike Kafka, the controller refuses a request whose new replicas do not fit on their brokers.
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{Reassignment, reassign};
+use millrace_metadata::moves::check_fit;
 use millrace_model::Operation;
 use millrace_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use millrace_protocol::messages::alter_partition_reassignments_response::{
@@ -14,6 +15,7 @@ use millrace_protocol::messages::alter_partition_reassignments_response::{
 };
 
 use super::{Context, broker_ids, broker_numbers, code_and_message, decide};
+use crate::moves::reports;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -24,6 +26,7 @@ pub async fn handle(
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<AlterPartitionReassignmentsResponse, Refusal> {
     let moves = asked(request);
+    Box::pin(check_space(context, &moves)).await?;
     let results = decide(context, request.timeout_ms, move |image| reassign(image, &moves)).await?;
     for (done, _) in asked(request).iter().zip(&results).filter(|(_, result)| result.is_ok()) {
         let Reassignment { topic, index, replicas, .. } = done;
@@ -34,6 +37,21 @@ pub async fn handle(
         context.audit_cluster_change(Operation::Alter, change);
     }
     Ok(respond(request, results))
+}
+
+/// Refuses the whole request if its new replicas do not fit, because the half of a plan is of no use.
+async fn check_space(context: &Context, moves: &[Reassignment]) -> Result<(), Refusal> {
+    let image = context.node.image();
+    let growing = Vec::from_iter(moves.iter().filter_map(|asked| {
+        let id = asked.partition(&image)?;
+        let present = &image.partition(id)?.replicas;
+        asked.replicas.as_ref()?.iter().any(|broker| !present.contains(broker)).then_some(id)
+    }));
+    if growing.is_empty() {
+        return Ok(());
+    }
+    let reports = reports::of_moving(&context.node, &image, growing.into_iter()).await;
+    check_fit(&image, &reports, moves)
 }
 
 /// The response to a request that failed as a whole. Every partition repeats the error.

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_host::log_limited;
 use millrace_metadata::Refusal;
 use millrace_model::{ErrorCode, Operation, PartitionId};
 use millrace_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
@@ -82,7 +83,12 @@ async fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result
         ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
         error => error,
     })?;
-    store.move_log(replica.id(), path).map_err(code_of)?;
+    // The response has no place for a message.
+    let log_refusal = |why: &MoveRefusal| {
+        let path = path.display();
+        log_limited!(warn, topic, "refused to move {topic}-{index} to {path}: {why}");
+    };
+    store.move_log(replica.id(), path).inspect_err(log_refusal).map_err(code_of)?;
     let change = format_args!("began to move {topic}-{index} to {}", path.display());
     context.audit_cluster_change(Operation::Alter, change);
     Ok(())
@@ -91,7 +97,8 @@ async fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result
 fn code_of(refusal: MoveRefusal) -> ErrorCode {
     match refusal {
         MoveRefusal::NoDirectory => ErrorCode::LogDirNotFound,
-        MoveRefusal::Offline => ErrorCode::KafkaStorageError,
+        MoveRefusal::Cordoned => ErrorCode::InvalidReplicaAssignment,
+        MoveRefusal::Offline | MoveRefusal::NoSpace { .. } => ErrorCode::KafkaStorageError,
         MoveRefusal::NoLog => ErrorCode::ReplicaNotAvailable,
     }
 }

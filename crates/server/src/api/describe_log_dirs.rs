@@ -1,7 +1,7 @@
 //! DescribeLogDirs (key 35), versions 1 to 5.
 //!
 //! - 2: flexible; 3: a top-level error (KIP-784); 4: bytes of the volume (KIP-827);
-//! - 5: whether the directory is cordoned (KIP-1066): all of a broker are, or none.
+//! - 5: whether the directory is cordoned (KIP-1066).
 //!
 //! A directory that failed is listed with KAFKA_STORAGE_ERROR and nothing else. For a replica that
 //! is moving to a directory, the offset lag is estimated from the fraction of its bytes that is not
@@ -165,7 +165,8 @@ async fn describe(
     DescribeLogDirsResult {
         log_dir,
         topics,
-        is_cordoned: context.api_version >= 5 && context.node.image().is_cordoned(context.node.id),
+        is_cordoned: context.api_version >= 5
+            && (directory.is_cordoned || context.node.image().is_cordoned_whole(context.node.id)),
         total_bytes: signed(space.total_bytes),
         usable_bytes: signed(space.free_bytes),
         ..Default::default()

@@ -52,7 +52,8 @@ mod tests {
                 Some(why) => DirectoryHealth::Offline(why.to_owned()),
                 None => DirectoryHealth::Healthy,
             },
-            free_bytes: 0,
+            space: Default::default(),
+            is_cordoned: false,
         }
     }
 

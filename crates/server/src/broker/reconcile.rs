@@ -152,7 +152,12 @@ impl Reconciler {
         }
         let leader_rate = rate(config.settings.get(broker::LEADER_REPLICATION_THROTTLED_RATE));
         throttled.update(delta, image);
-        broker.replicas.throttle(throttled.rates(image, self.node.id, leader_rate));
+        let rates = throttled.rates(image, self.node.id, leader_rate);
+        let job_rate = config.settings.get(broker::MILLRACE_MOVE_BYTES_PER_SECOND);
+        broker.replicas.throttle(throttles::with_job(rates, image, self.node.id, job_rate));
+        if delta.job && image.job().is_none() {
+            broker.store.cancel_job_moves();
+        }
         let placement =
             ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
         broker.coordinators.queues.update_settings(&config, image, delta);

@@ -121,7 +121,7 @@ impl Broker {
                 .for_each(|listener| listener.start(&node, &resources.security, &peers, &quotas));
             peers
         };
-        let mut peers = vec![serve(of_controllers, node.quorum.routes())];
+        let mut peers = vec![serve(of_controllers, quorum_routes(&node))];
         resources.security.start(&node, &peers[0]);
         agent.start(&node);
         if resources.config.is_broker {
@@ -150,6 +150,12 @@ impl Broker {
     }
 }
 
+/// What a node serves to the quorum and its active controller.
+fn quorum_routes(node: &Arc<Node>) -> Routes {
+    let disks = crate::moves::disks::routes(node).into_axum_router().reset_fallback();
+    disks.merge(node.quorum.routes().into_axum_router()).into()
+}
+
 /// What a broker serves to other nodes.
 fn broker_routes(node: &Arc<Node>) -> Routes {
     // Only one of two merged routers may have a fallback.
@@ -162,7 +168,7 @@ fn broker_routes(node: &Arc<Node>) -> Routes {
     let routes = routes.merge(gateways.reset_fallback());
     let commits = crate::api::offset_commit::relay::routes(node).into_axum_router();
     let routes = routes.merge(commits.reset_fallback());
-    let routes = routes.merge(node.quorum.routes().into_axum_router());
+    let routes = routes.merge(quorum_routes(node).into_axum_router());
     routes.into()
 }
 
@@ -171,6 +177,7 @@ async fn load_security(config: &Config, host: &Host) -> Result<Security, ConfigE
     let mut reasons = Reasons::default();
     let security = reasons.keep(Security::load(config, host).await);
     reasons.keep(millrace_partition::tier_tasks::check(config, host).await);
+    reasons.keep(config.check_cordons(&config.cordoned_log_dirs()));
     if !reasons.is_empty() {
         reasons.keep(check_authorizer(config, host).await);
     }
@@ -253,6 +260,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         mqtt_claims: OnceLock::new(),
         budgets: Budgets::new(budget_plan(&resources.config)),
         deferred_batches: Default::default(),
+        moves: Default::default(),
         long_answers: tokio::sync::Semaphore::new(crate::api::metadata::MAX_ENCODING_THREADS),
         tls: resources.security.tls.clone(),
         config,
@@ -264,6 +272,9 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     node.spawn("ACL loading", loading);
     node.spawn("quotas", node.quotas.clone().follow(node.quorum.images()));
     node.spawn("token expiry", crate::broker::token_expiry::run(node.clone()));
+    if resources.config.is_controller {
+        node.spawn_on(&host.service, "moves", crate::moves::runner::run(node.clone()));
+    }
     if let Some(master) = host.keys.clone() {
         node.spawn_on(&host.service, "master keys", encryption::follow_keys(node.clone(), master));
     }

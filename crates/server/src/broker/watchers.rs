@@ -16,6 +16,7 @@ use super::quorum::advertised;
 use super::start::NodeResources;
 use crate::broker::only_voter::OnlyVoterMark;
 use crate::broker::reconcile::{Reconciler, apply_dynamic_settings};
+use crate::moves::marks;
 use millrace_data_path::node::Node;
 
 /// The most logs in a [`LogList`], which must fit into one message. Further ones count as lost if they were moved.
@@ -69,6 +70,9 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     let failed = store.directories().into_iter().filter(|directory| directory.offline().is_some());
     session.report_failed_directories(&Vec::from_iter(failed.map(|directory| directory.id)));
     report_directory_health(session, store);
+    let cordoned = resources.config.cordoned_log_dirs();
+    marks::update(node, session, &cordoned, &Default::default());
+    node.spawn("directory marks", marks::follow(node.clone(), session.clone(), cordoned));
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
     let reconciling = reconciler.run(session.state(), mark);
     node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciling);

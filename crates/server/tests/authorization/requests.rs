@@ -290,6 +290,8 @@ fn of_cluster(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
         ("EraseKeys", "") => call!(EraseKeys v; erasure_id: ERASURE, digests: vec![Uuid::ONE],
             topics[name = TOPIC, topic_id: id, fingerprints: vec![1], ends[]]),
         ("DescribeErasures", "") => call!(DescribeErasures v; erasure_id: ERASURE),
+        ("DescribeMoves", "") => call!(DescribeMoves v;),
+        ("AlterMoves", "") => call!(AlterMoves v; action: 3),
         ("ManageStore", "") => call!(ManageStore v;),
         ("CallRegistry", variant) => of_registry(variant, v),
         ("DescribeErasures", "all") => call!(DescribeErasures v;),

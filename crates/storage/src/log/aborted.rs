@@ -149,6 +149,24 @@ impl Log {
     /// Writes the new entries of a segment's index; only the writer calls this. The checksum is
     /// written if the segment is closed, or with `seal`.
     pub(crate) fn write_txn_index(&self, base: Offset, seal: bool) -> Result<(), StorageError> {
+        let Some(write) = self.unwritten_txn_index(base, seal) else { return Ok(()) };
+        write.write(&self.folder(), base)?;
+        let mut state = self.state();
+        if let Some(segment) = state.segment_mut(base) {
+            segment.txn_index.mark_written(&write);
+        }
+        if state.active().base != base {
+            state.evict_txn_indexes(base);
+        }
+        Ok(())
+    }
+
+    /// What [`Log::write_txn_index`] would write.
+    pub(crate) fn unwritten_txn_index(
+        &self,
+        base: Offset,
+        seal: bool,
+    ) -> Option<crate::txn_index::TxnIndexWrite> {
         let mut state = self.state();
         let is_active = state.active().base == base;
         if is_active {
@@ -157,21 +175,9 @@ impl Log {
         let next = state.segments.get(state.floor(base) + 1);
         let end = next.map_or(state.log_end, |next| next.base);
         let owner = IndexOwner::of(self.id, base).ending(end, state.epoch_before(end));
-        let Some(segment) = state.segment_mut(base) else { return Ok(()) };
+        let segment = state.segment_mut(base)?;
         let size = (seal || !is_active).then_some(segment.size);
-        let Some(write) = segment.txn_index.unwritten(size, owner) else {
-            return Ok(());
-        };
-        drop(state);
-        write.write(&self.folder(), base)?;
-        let mut state = self.state();
-        if let Some(segment) = state.segment_mut(base) {
-            segment.txn_index.mark_written(&write);
-        }
-        if !is_active {
-            state.evict_txn_indexes(base);
-        }
-        Ok(())
+        segment.txn_index.unwritten(size, owner)
     }
 }
 

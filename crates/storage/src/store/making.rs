@@ -13,7 +13,7 @@ use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 use super::open_failures::GiveUp;
 use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
-use crate::directory::Directory;
+use crate::directory::{Directory, DirectoryHealth};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
@@ -274,9 +274,14 @@ impl StoreInner {
         Err(StorageError::Offline(why))
     }
 
-    /// The working directory with the fewest logs; one with free space if possible.
+    /// The working directory with the fewest logs, among those that are in the best condition.
     fn least_loaded_directory(&self) -> Result<&OpenDirectory, StorageError> {
-        let load = |open: &&OpenDirectory| (open.directory.is_full(), open.directory.log_count());
+        let load = |OpenDirectory { directory, .. }: &&OpenDirectory| {
+            let is_cordoned = directory.is_cordoned.load(Ordering::Relaxed);
+            let is_slow = *directory.reported.lock() == DirectoryHealth::SlowSync;
+            let is_above_limit = directory.is_above_limit.load(Ordering::Relaxed);
+            (is_cordoned, directory.is_full(), is_slow, is_above_limit, directory.log_count())
+        };
         let least = self.working().min_by_key(load);
         least.ok_or_else(|| StorageError::NoDirectory("all are offline".to_owned()))
     }

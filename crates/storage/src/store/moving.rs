@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::{Mutex, TokenBucket, Worker, log_grouped};
+use millrace_model::space::Size;
 use millrace_model::{DirectoryId, PartitionId};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -18,14 +19,14 @@ use tokio::time::Instant;
 use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
-use crate::file_copy::LogCopy;
+use crate::file_copy::{LogCopy, UnwrittenIndexes};
 use crate::files::Folder;
 use crate::log::{Log, LogMode};
 use crate::manifest::file::ManifestFile;
 use crate::names::{FUTURE_DIRECTORY, FileKind};
 use crate::segment_files::SegmentFiles;
-use crate::trash;
 use crate::writer::{Job, Relocation};
+use crate::{space, trash};
 
 /// When a round copies no more than this, the log refuses appends and the rest is copied.
 const LAST_BYTES: u64 = 4 << 20;
@@ -33,7 +34,7 @@ const LAST_BYTES: u64 = 4 << 20;
 /// Most bytes of batches that are copied while appends are refused. Compaction may have replaced copied segments.
 const MAX_LAST_BYTES: u64 = 64 << 20;
 
-/// Pause after an attempt that found no space, or a log that was being changed.
+/// Pause after an attempt that found a log that was being changed.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Longest pause, so that a new rate takes effect soon.
@@ -55,6 +56,15 @@ pub(super) struct LogMove {
     /// Copied bytes of batches.
     copied: AtomicU64,
     cancelled: AtomicBool,
+    /// Set if a job has begun the move.
+    job: Option<JobPace>,
+}
+
+/// A job limits the rate only for the bytes that the log had at first, so that the copy gains on the producers.
+#[derive(Clone, Copy)]
+struct JobPace {
+    bytes_per_second: u64,
+    paced_bytes: u64,
 }
 
 /// A log that is being moved to another directory.
@@ -82,6 +92,17 @@ pub enum MoveRefusal {
     /// The broker has no such log, or it is dormant and must be woken first (REPLICA_NOT_AVAILABLE).
     #[error("there is no such log")]
     NoLog,
+    /// The directory is cordoned (INVALID_REPLICA_ASSIGNMENT).
+    #[error("the log directory is cordoned")]
+    Cordoned,
+    /// The log does not fit beside those that are already moving there (KAFKA_STORAGE_ERROR).
+    #[error("the log has {}, and the directory has room for {}", Size(*.bytes), Size(*.room))]
+    NoSpace {
+        /// The size of the log.
+        bytes: u64,
+        /// The bytes that the directory can take without using its reserve.
+        room: u64,
+    },
 }
 
 impl Moves {
@@ -96,8 +117,12 @@ impl Moves {
     }
 
     /// Counts copied bytes, and returns the wait for all bytes so far at the current rate.
-    fn spend(&self, bytes: u64, now: Instant) -> Duration {
-        let rate = self.rate.load(Ordering::Relaxed);
+    fn spend(&self, moving: &LogMove, bytes: u64, now: Instant) -> Duration {
+        let of_job =
+            moving.job.filter(|job| moving.copied.load(Ordering::Relaxed) <= job.paced_bytes);
+        let of_all = Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0);
+        let rate =
+            of_all.into_iter().chain(of_job.map(|job| job.bytes_per_second)).min().unwrap_or(0);
         let mut bucket = self.bucket.lock();
         bucket.set_rate(rate);
         bucket.spend(bytes, now);
@@ -140,6 +165,37 @@ impl Store {
     /// # Errors
     /// See [`MoveRefusal`].
     pub fn move_log(&self, id: PartitionId, path: &Path) -> Result<(), MoveRefusal> {
+        self.begin_move(id, path, None)
+    }
+
+    /// Like [`Store::move_log`], with a limit in bytes a second that the moves of a job share.
+    ///
+    /// # Errors
+    /// See [`MoveRefusal`].
+    pub fn move_log_for_job(
+        &self,
+        id: PartitionId,
+        path: &Path,
+        rate: u64,
+    ) -> Result<(), MoveRefusal> {
+        self.begin_move(id, path, Some(rate))
+    }
+
+    /// Cancels the moves that a job has begun.
+    pub fn cancel_job_moves(&self) {
+        for (_, moving) in
+            self.0.moves.known.lock().extract_if(.., |_, moving| moving.job.is_some())
+        {
+            moving.cancelled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn begin_move(
+        &self,
+        id: PartitionId,
+        path: &Path,
+        job_rate: Option<u64>,
+    ) -> Result<(), MoveRefusal> {
         self.check_directory(path)?;
         let to = self.0.working().find(|open| open.directory.path == path);
         let to = to.ok_or(MoveRefusal::Offline)?;
@@ -147,6 +203,13 @@ impl Store {
         if log.is_offline() {
             return Err(MoveRefusal::Offline);
         }
+        let others = self
+            .futures()
+            .into_iter()
+            .filter(|one| one.directory == to.directory.id && one.id != id);
+        let arriving: u64 = others.map(|future| future.missing_bytes).sum();
+        let room = space::last_measured(&to.directory).room().saturating_sub(arriving);
+        let bytes = log.size_bytes();
         let mut moves = self.0.moves.known.lock();
         if log.state().mode == LogMode::Dormant {
             return Err(MoveRefusal::NoLog);
@@ -160,6 +223,12 @@ impl Store {
         if Arc::ptr_eq(&log.directory(), &to.directory) {
             return Ok(());
         }
+        if to.directory.is_cordoned.load(Ordering::Relaxed) {
+            return Err(MoveRefusal::Cordoned);
+        }
+        if bytes > room {
+            return Err(MoveRefusal::NoSpace { bytes, room });
+        }
         let future = to.directory.retired_path(&log.name(), FUTURE_DIRECTORY);
         let moving = Arc::new(LogMove {
             to: to.directory.clone(),
@@ -167,6 +236,7 @@ impl Store {
             future: Arc::new(self.0.context.folder(future)),
             copied: AtomicU64::new(0),
             cancelled: AtomicBool::new(false),
+            job: job_rate.map(|bytes_per_second| JobPace { bytes_per_second, paced_bytes: bytes }),
         });
         moves.insert(id, moving.clone());
         drop(moves);
@@ -176,11 +246,12 @@ impl Store {
 
     /// Begins the move of a log anew, if there is one, so that it keeps nothing that it has copied.
     pub(super) fn restart_move(&self, id: PartitionId) {
-        let target = self.0.moves.known.lock().get(&id).map(|moving| moving.to.path.clone());
-        if let Some(path) = target {
+        let known = self.0.moves.known.lock().get(&id).cloned();
+        if let Some(moving) = known {
             self.0.moves.cancel(id);
             // If the directory or the log is gone, the former move would have failed too.
-            let _ = self.move_log(id, &path);
+            let _ =
+                self.begin_move(id, &moving.to.path, moving.job.map(|job| job.bytes_per_second));
         }
     }
 
@@ -217,7 +288,7 @@ async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
     let permit = inner.moves.permits.acquire().await;
     let outcome = loop {
         match attempt(&inner, &log, &moving).await {
-            Err(StorageError::Busy | StorageError::NoSpace) if should_continue(&inner, &moving) => {
+            Err(StorageError::Busy) if should_continue(&inner, &moving) => {
                 tokio::time::sleep(RETRY).await;
             }
             outcome => break outcome,
@@ -277,9 +348,18 @@ async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result
                     return Err(StorageError::Deleted);
                 }
                 let segment = segment.clone();
+                let to = moving.to.clone();
+                let missing =
+                    log.size_bytes().saturating_sub(moving.copied.load(Ordering::Relaxed));
+                let copy_piece = move || {
+                    (
+                        check_room(&to, missing)
+                            .and_then(|()| copy.copy_piece(&segment, kind, upto)),
+                        copy,
+                    )
+                };
                 let piece;
-                (piece, copy) =
-                    tasks.blocking(move || (copy.copy_piece(&segment, kind, upto), copy)).await;
+                (piece, copy) = tasks.blocking(copy_piece).await;
                 let bytes @ 1.. = piece? else { break };
                 moved += bytes;
                 moving.copied.fetch_add(bytes, Ordering::Relaxed);
@@ -297,21 +377,35 @@ async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result
     }
     let (reply, frozen) = oneshot::channel();
     log.begin_change(LogMode::Moving, Job::Freeze(log.clone(), reply))?;
-    let mut moved = frozen.await.unwrap_or_else(|_| log.directory().writer_gone());
-    if moved.is_ok() {
-        moved = finish(log, moving, copy).await.inspect_err(|_| moving.to.drop_row(log.id()));
-    }
+    let moved = match frozen.await.unwrap_or_else(|_| log.directory().writer_gone()) {
+        Ok(indexes) => {
+            finish(log, moving, copy, indexes).await.inspect_err(|_| moving.to.drop_row(log.id()))
+        }
+        Err(error) => Err(error),
+    };
     log.reopen();
     moved
 }
 
+/// Stops a move before the target refuses the producers of its other logs. Waits for the disk.
+fn check_room(to: &Directory, missing_bytes: u64) -> Result<(), StorageError> {
+    space::measure(to);
+    let fits = missing_bytes <= space::last_measured(to).room_for_running();
+    if fits { Ok(()) } else { Err(StorageError::NoSpace) }
+}
+
 /// Completes the copy of a frozen log, and switches the log to it. On an error the log stays in its directory.
-async fn finish(log: &Arc<Log>, moving: &LogMove, copy: LogCopy) -> Result<(), StorageError> {
+async fn finish(
+    log: &Arc<Log>,
+    moving: &LogMove,
+    copy: LogCopy,
+    indexes: UnwrittenIndexes,
+) -> Result<(), StorageError> {
     let tasks = &log.context.host.tasks;
     let from = log.directory();
     let frozen = log.clone();
     let to = moving.to.clone();
-    let manifest = tasks.blocking(move || complete_copy(&frozen, &to, copy)).await?;
+    let manifest = tasks.blocking(move || complete_copy(&frozen, &to, copy, &indexes)).await?;
     let wanted = Box::new(Relocation {
         log: log.clone(),
         to: moving.to.clone(),
@@ -339,6 +433,7 @@ fn complete_copy(
     log: &Log,
     to: &Directory,
     mut copy: LogCopy,
+    indexes: &UnwrittenIndexes,
 ) -> Result<ManifestFile, StorageError> {
     let state = log.state();
     let segments: Vec<_> = (0..state.segments.len()).map(|place| state.view(place)).collect();
@@ -346,7 +441,7 @@ fn complete_copy(
     if copy.missing_bytes(&segments) > MAX_LAST_BYTES {
         return Err(StorageError::Busy);
     }
-    copy.complete(&log.folder(), &segments)?;
+    copy.complete(&log.folder(), &segments, indexes)?;
     let mut manifest = ManifestFile::default();
     let wanted = log.manifest_of(&mut log.state());
     // This syncs the names in the folder too.
@@ -365,7 +460,7 @@ async fn pause(inner: &StoreInner, moving: &LogMove, bytes: u64) {
     let mut uncounted = bytes;
     while should_continue(inner, moving) {
         let now = inner.context.host.clock.now();
-        let wait = inner.moves.spend(std::mem::take(&mut uncounted), now);
+        let wait = inner.moves.spend(moving, std::mem::take(&mut uncounted), now);
         if wait.is_zero() {
             return;
         }

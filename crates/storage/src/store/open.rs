@@ -255,7 +255,13 @@ impl Opening {
 
     fn add_offline(&mut self, id: DirectoryId, path: &Path, why: &str) {
         let health = DirectoryHealth::Offline(why.to_owned());
-        self.lost.push(DirectoryState { id, path: path.to_owned(), health, free_bytes: 0 });
+        self.lost.push(DirectoryState {
+            id,
+            path: path.to_owned(),
+            health,
+            space: Default::default(),
+            is_cordoned: false,
+        });
         self.report.offline.push((path.to_owned(), why.to_owned()));
     }
 }
@@ -299,6 +305,8 @@ fn lock_directory(
         full: AtomicBool::new(false),
         low: AtomicBool::new(false),
         very_low: AtomicBool::new(false),
+        is_cordoned: AtomicBool::new(false),
+        is_above_limit: AtomicBool::new(false),
         reported: Mutex::default(),
         sync_health: Arc::default(),
         sync_times: Arc::default(),

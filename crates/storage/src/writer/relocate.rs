@@ -16,6 +16,7 @@ use millrace_model::Offset;
 use super::{Job, Writer};
 use crate::directory::Directory;
 use crate::error::StorageError;
+use crate::file_copy::UnwrittenIndexes;
 use crate::files::Folder;
 use crate::log::{Log, LogLocation, LogMode};
 use crate::manifest::file::ManifestFile;
@@ -34,8 +35,8 @@ pub(crate) struct Relocation {
 }
 
 impl Writer {
-    /// Writes what the files of a log still lack. They do not change until the move ends.
-    pub(super) fn freeze(&self, log: &Log) -> Result<(), StorageError> {
+    /// Returns what the files of a log still lack. They do not change until the move ends.
+    pub(super) fn freeze(&self, log: &Log) -> Result<UnwrittenIndexes, StorageError> {
         self.may_change(log)?;
         if self.stalled.contains_key(&log.number) {
             return Err(StorageError::NoSpace);
@@ -44,7 +45,15 @@ impl Writer {
         let active = state.active().base;
         let is_written = state.pending.chunks.is_empty() && state.pending.closing.is_empty();
         drop(state);
-        if is_written { log.write_index(active) } else { Err(StorageError::Busy) }
+        if !is_written {
+            return Err(StorageError::Busy);
+        }
+        let index = log.unwritten_index(active);
+        Ok(UnwrittenIndexes {
+            base: active,
+            index,
+            transactions: log.unwritten_txn_index(active, true),
+        })
     }
 
     /// Switches a frozen log to its copy, and returns the new path of the old folder. The caller syncs that name.

@@ -1,16 +1,15 @@
-//! `millrace broker drain` and `millrace rebalance`: replicas moved by a plan of the command's own.
+//! `millrace broker drain`, `rebalance` and `moves`: jobs in which the cluster moves replicas.
 //!
-//! `survey` reads the `layout` of the cluster, the `planner` proposes moves, `report` shows
-//! them, and the `mover` carries them out. A [`journal`] on disk holds the way back. Each run plans
-//! from what it finds, so an interrupted command goes on when it is run again.
-//! The console uses `survey` and `layout` too, so they are in [`millrace_command_support::moves`].
+//! A command asks the controller for a plan, shows it (`report`), submits it as a `job`, and follows that job. The job does
+//! not depend on the command. A [`state_file`] holds the way back.
 
 mod brokers;
 pub mod drain;
 mod hosted;
-mod job;
-pub mod journal;
-mod mover;
-mod planner;
+pub mod job;
+mod meter;
 pub mod rebalance;
 mod report;
+mod run;
+pub mod state_file;
+pub mod status;

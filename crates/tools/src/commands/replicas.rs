@@ -34,7 +34,7 @@ use millrace_model::{BrokerId, map_of};
 use serde_json::json;
 
 use crate::admin::partition_name;
-use crate::commands::moves::journal::Journal;
+use crate::commands::moves::state_file::StateFile;
 use examine::{Examined, Examiner};
 use repair::Repair;
 
@@ -105,21 +105,20 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
     )?;
     let cluster = verify.bootstrap.cluster("replicas")?;
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
-    let mut journal = Journal::open(verify.state_file.clone(), cluster_id)?;
+    let mut file = StateFile::open(verify.state_file.clone(), cluster_id)?;
     let names = choose(&cluster, &verify).await?;
     let once_compacted = verify.once_compacted.as_deref().map(TopicFilter::new).transpose()?;
     let examiner = Examiner { cluster, once_compacted, progress: Progress::bytes("read", None) };
-    let begun =
-        journal.notes.partitions.iter().map(|origin| (origin.topic.clone(), origin.partition));
+    let begun = file.notes.partitions.iter().map(|origin| (origin.topic.clone(), origin.partition));
     let mut tally = Tally { incomplete: begun.collect(), ..Tally::default() };
     let mut repairer = Repairer { examiner: &examiner, args: &verify, output, stop: None };
     // A partition that lacks a replica does not wait for the reading of all others.
     for name in tally.incomplete.clone() {
         if verify.repair {
-            repairer.repair(&name, &mut journal, &mut tally).await?;
+            repairer.repair(&name, &mut file, &mut tally).await?;
         } else {
             let name = partition_name(&name);
-            let path = journal.path().display();
+            let path = file.path().display();
             eprintln!("WARN: {path} has an unfinished repair of {name}; --repair continues it.");
         }
     }
@@ -129,7 +128,7 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
         None => examining.await?,
     }
     for name in tally.damaged.clone().iter().filter(|_| verify.repair) {
-        repairer.repair(name, &mut journal, &mut tally).await?;
+        repairer.repair(name, &mut file, &mut tally).await?;
     }
     drop(examiner);
     tally.conclude(verify.repair, output)
@@ -198,7 +197,7 @@ impl Repairer<'_> {
     async fn repair(
         &mut self,
         name: &TopicPartition,
-        journal: &mut Journal,
+        file: &mut StateFile,
         tally: &mut Tally,
     ) -> Result<(), Failure> {
         let examiner = self.examiner;
@@ -208,7 +207,7 @@ impl Repairer<'_> {
         // `--trust` holds for the chosen partitions, not for those of an earlier run.
         let trusted = self.args.trust.filter(|_| !was_begun).map(BrokerId);
         let repair = Repair { examiner, name, trusted, stop, output };
-        match Box::pin(repair.run(journal)).await {
+        match Box::pin(repair.run(file)).await {
             Ok(examined) if examined.is_damaged() => {
                 let why = "no replica has the records that are still missing";
                 repair.tell(why, json!({"event": "not_repaired", "reason": why}));
@@ -222,7 +221,7 @@ impl Repairer<'_> {
             Err(_) if !stop.is_set() && matches!(examiner.state(name).await, Ok(None)) => {
                 tally.damaged.remove(name);
                 tally.incomplete.remove(name);
-                repair.forget(journal)?;
+                repair.forget(file)?;
             }
             Err(why) => {
                 let document = json!({"event": "not_repaired", "reason": why.message});

@@ -2,6 +2,7 @@
 //! output of `kafka-topics.sh`.
 
 mod describe;
+mod factor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ use millrace_model::{BrokerId, ErrorCode, TopicId};
 use serde_json::json;
 
 use crate::admin::not_a_number;
+use crate::commands::moves::job::Pace;
 
 /// Create, list, describe, alter or delete topics.
 #[derive(Args, Debug)]
@@ -56,6 +58,8 @@ pub struct TopicsArgs {
     #[arg(long)]
     exclude_internal: bool,
     #[command(flatten)]
+    pace: Pace,
+    #[command(flatten)]
     only: describe::Only,
     /// The maximum number of partitions in one response from a broker
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(i32).range(1..))]
@@ -82,7 +86,7 @@ struct Action {
     /// Show partitions, leaders, replicas and settings
     #[arg(long)]
     describe: bool,
-    /// Increase the number of partitions of a topic
+    /// Increase the number of partitions of a topic, or change its replication factor
     #[arg(long)]
     alter: bool,
     /// Delete topics
@@ -159,7 +163,7 @@ fn check_required(args: &TopicsArgs) -> Result<(), Failure> {
     } else if !action.list && !action.describe && args.topic.is_none() {
         Err(Failure::missing("topic"))
     } else if action.alter && !args.config.is_empty() {
-        let own = "topics alter changes only the partitions; for settings, use \
+        let own = "topics alter changes only the partitions and replicas; for settings, use \
                    `millrace configs --alter --topic NAME --add-config NAME=VALUE`.";
         Err(Failure::new(own).or_stock(|_| {
             Failure::new(
@@ -167,7 +171,7 @@ fn check_required(args: &TopicsArgs) -> Result<(), Failure> {
              \"[alter]\" (To alter topic configurations, the kafka-configs tool can be used.)",
             )
         }))
-    } else if action.alter && args.partitions.is_none() {
+    } else if action.alter && args.partitions.is_none() && args.replication_factor.is_none() {
         Err(Failure::missing("partitions"))
     } else {
         Ok(())
@@ -180,7 +184,9 @@ fn check_conflicts(args: &TopicsArgs, action: &str) -> Result<(), Failure> {
     let actions_of_options: [(&str, bool, &[&str]); _] = [
         ("config", !args.config.is_empty(), &["create"]),
         ("partitions", args.partitions.is_some(), &["create", "alter"]),
-        ("replication-factor", args.replication_factor.is_some(), &["create"]),
+        ("replication-factor", args.replication_factor.is_some(), &["create", "alter"]),
+        ("throttle", args.pace.throttle.is_some(), &["alter"]),
+        ("batch", args.pace.batch.is_some(), &["alter"]),
         ("replica-assignment", is_assigned, &["create", "alter"]),
         (filter.unwrap_or_default(), filter.is_some(), &["describe"]),
         ("topics-with-overrides", args.only.topics_with_overrides, &["describe"]),
@@ -242,6 +248,9 @@ async fn act(cluster: &ClusterClient, args: &TopicsArgs) -> Result<(), Error> {
         }
     }
     drop(progress);
+    if let Some(wanted) = args.replication_factor.filter(|_| !names.is_empty()) {
+        Box::pin(factor::change(cluster, &names, wanted, args.pace, args.output)).await?;
+    }
     let done = if args.action.delete { "deleted" } else { "altered" };
     args.output.json(&json!({done: names}));
     Ok(())

@@ -34,12 +34,14 @@ export async function movesPage() {
   const refused = refusal(cluster, "ALTER");
   const totals = h("div");
   const actions = h("div");
+  const jobs = h("div");
   const list = await pagedTable({
     noun: "moves",
     async load(query, signal) {
       const moves = await get("moves", query, signal);
       const cancel = button("Cancel all", () => cancelAll(moves.moving), "bad");
       fill(actions, moves.moving > 0 && unless(refused, cancel));
+      fill(jobs, moves.cluster && jobsOf(moves.cluster, refused));
       totals.hidden = !moves.moving;
       fill(
         totals,
@@ -74,7 +76,47 @@ export async function movesPage() {
       "`millrace reassign-partitions` also start moves.",
   });
   const note = "Partitions whose replicas are moving to other brokers.";
-  return stack(heading({ title: "Moves", note }, actions, moveButton(cluster)), totals, list);
+  return stack(heading({ title: "Moves", note }, actions, moveButton(cluster)), jobs, totals, list);
+}
+
+/**
+ * The newest job, and why the balancer moves nothing.
+ * @param {Api.Jobs} cluster
+ * @param {ReturnType<typeof refusal>} refused
+ */
+function jobsOf({ jobs: [job], balancer }, refused) {
+  const resume = unless(refused, button("Resume the balancer", resumeBalancer));
+  const reason = job?.reason ? ` ${sentence(job.reason)}.` : "";
+  const cancel = job?.state === "running" && button("Cancel the job", () => cancelJob(job), "bad");
+  const tone = reason ? "warn" : "info";
+  return stack(
+    job && banner(tone, `${sentence(job.summary)}.${reason}`, cancel && unless(refused, cancel)),
+    balancer.paused && banner("warn", "The balancer is paused.", resume),
+    !balancer.paused && balancer.note && banner("info", `${sentence(balancer.note)}.`),
+    balancer.mode !== "on" && muted(`The balancer's mode is ${balancer.mode}.`),
+  );
+}
+
+/** @param {Api.Job} job */
+function cancelJob({ id, title, automatic }) {
+  const pause = automatic ? " The balancer pauses until you resume it." : "";
+  openChange({
+    title: `Cancel the ${title}?`,
+    content: [banner("warn", `Finished moves remain, and running moves are taken back.${pause}`)],
+    verb: "Cancel the job",
+    dismiss: "Keep moving",
+    destructive: true,
+    apply: () => post("moves/cancel-job", { id }).then(() => `Cancelled the ${title}.`),
+  });
+}
+
+function resumeBalancer() {
+  openChange({
+    title: "Resume the balancer?",
+    content: [h("p", "", "The balancer may start to move replicas at once.")],
+    verb: "Resume",
+    apply: () => post("moves/resume", {}).then(() => "The balancer is running again."),
+  });
 }
 
 /** @param {Api.Move} move */

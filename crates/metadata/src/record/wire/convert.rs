@@ -6,8 +6,10 @@ use millrace_model::{
 };
 use prost::Message;
 
-use super::{Decoded, erasures, security, tiers};
-use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
+use super::{Decoded, erasures, jobs, security, tiers};
+use crate::broker::{
+    Broker, ControllerRegistration, DegradedDirectories, DirectoryMarks, Listener, Share,
+};
 use crate::config::{Resource, ResourceKind};
 use crate::doubts::Doubts;
 use crate::feature::FeatureRange;
@@ -16,6 +18,7 @@ use crate::record::{Record, UnknownFields};
 
 /// The code of a value is its position in these tables.
 const RECOVERIES: [Recovery; 2] = [Recovery::Recovered, Recovery::Recovering];
+const SHARES: [Share; 3] = [Share::Unknown, Share::Awaited, Share::Given];
 const DURABILITIES: [Durability; 2] = [Durability::Fsync, Durability::PageCache];
 
 pub(super) fn payload_of(record: &Record) -> Vec<u8> {
@@ -70,6 +73,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         Record::Security(record) => security::payload_of(record),
         Record::Tier(record) => tiers::payload_of(record),
         Record::Erasure(record) => erasures::payload_of(record),
+        Record::Job(record) => jobs::payload_of(record),
     }
 }
 
@@ -119,6 +123,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
         26 => decode_list(payload)?,
         27..=31 | 37 | 38 => Record::Tier(tiers::record_of(number, payload)?),
         32..=35 => Record::Erasure(erasures::record_of(number, payload)?),
+        39..=43 => Record::Job(jobs::record_of(number, payload)?),
         36 => {
             let super::EpochJump { leader_epochs, producer_ids } = Message::decode(payload)?;
             Record::EpochJump { leader_epochs, producer_ids }
@@ -153,7 +158,7 @@ fn event(id: BrokerId, epoch: BrokerEpoch, directories: &[DirectoryId]) -> Vec<u
         .encode_to_vec()
 }
 
-fn join(directories: &[DirectoryId]) -> Vec<u8> {
+pub(super) fn join(directories: &[DirectoryId]) -> Vec<u8> {
     directories.iter().flat_map(|d| d.0.0).collect()
 }
 
@@ -182,6 +187,9 @@ fn broker_message(broker: &Broker) -> super::Node {
         registered_at: broker.registered_at.get(),
         low_space: join(&broker.degraded.low_space),
         slow_sync: join(&broker.degraded.slow_sync),
+        above_limit: join(&broker.marks.above_limit),
+        cordoned: join(&broker.marks.cordoned),
+        share: code_of(&SHARES, broker.share),
     }
 }
 
@@ -246,7 +254,7 @@ pub(super) fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
     Ok(Uuid(bytes.try_into().map_err(|_| "an id is not 16 bytes long")?))
 }
 
-fn directories(bytes: &[u8]) -> Decoded<Vec<DirectoryId>> {
+pub(super) fn directories(bytes: &[u8]) -> Decoded<Vec<DirectoryId>> {
     bytes.chunks(16).map(|id| uuid(id).map(DirectoryId)).collect()
 }
 
@@ -292,6 +300,11 @@ fn decode_node(payload: &[u8]) -> Decoded<Broker> {
             low_space: directories(&node.low_space)?,
             slow_sync: directories(&node.slow_sync)?,
         },
+        marks: DirectoryMarks {
+            above_limit: directories(&node.above_limit)?,
+            cordoned: directories(&node.cordoned)?,
+        },
+        share: value_of(&SHARES, Some(node.share), "share")?.unwrap_or_default(),
         unknown: UnknownFields::beyond(super::NODE_TAGS, payload)?,
     })
 }

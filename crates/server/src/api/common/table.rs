@@ -202,6 +202,8 @@ pub static API_TABLE: &[Api] = &[
     at_controller!(DescribeErasures, describe_erasures, ByResource),
     serial!(ManageStore, manage_store, Broker, Cluster(Alter)),
     serial!(CallRegistry, call_registry, Broker, ByResource),
+    at_controller!(DescribeMoves, describe_moves, Cluster(Describe)),
+    at_controller!(AlterMoves, alter_moves, Cluster(Alter)),
 ];
 
 #[cfg(test)]

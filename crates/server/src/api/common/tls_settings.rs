@@ -1,8 +1,8 @@
-//! Checks new TLS settings of this broker before their request goes to the controller, which cannot
+//! Checks new TLS settings and cordons of this broker before their request goes to the controller, which cannot
 //! read this broker's files (Kafka method `ConfigAdminManager.preprocess`).
 
 use bytes::Bytes;
-use millrace_config::{configs_of, fold_case};
+use millrace_config::{broker, configs_of, fold_case};
 use millrace_metadata::{Refusal, Resource};
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
@@ -10,13 +10,13 @@ use millrace_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use millrace_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 
 use super::alterations::refuse;
-use crate::api::incremental_alter_configs::{DELETE, SET};
+use crate::api::incremental_alter_configs::{APPEND, DELETE, SET};
 use crate::api::{Context, ErrorResponder, ResponseBodyFuture, decode};
 
 /// The names of settings with their new values; `None` deletes one.
 type Changes = Vec<(String, Option<String>)>;
 
-/// Forwards an AlterConfigs or IncrementalAlterConfigs request, unless its TLS settings cannot work.
+/// Forwards an AlterConfigs or IncrementalAlterConfigs request, unless its TLS settings or cordons cannot work.
 pub fn check(
     context: Context,
     body: Bytes,
@@ -31,7 +31,7 @@ pub fn check(
     })
 }
 
-/// Passes every request that names no TLS setting of this broker.
+/// Passes every request that names no TLS setting or cordon of this broker.
 ///
 /// # Errors
 /// INVALID_REQUEST if a listener could not work with the new settings.
@@ -40,9 +40,18 @@ async fn try_new_settings(context: &Context, body: &[u8]) -> Result<(), Refusal>
     let own = Resource::broker(context.node.id);
     let changes = changes_of(&own, key, context.api_version, body).unwrap_or_default();
     // A client without the right must not learn about files. The controller denies its request.
-    if !changes.iter().any(|(name, _)| name.contains(".ssl."))
-        || !context.may_on_cluster(Operation::AlterConfigs).await
-    {
+    let has_tls = changes.iter().any(|(name, _)| name.contains(".ssl."));
+    let cordons = changes.iter().find(|(name, _)| name == broker::CORDONED_LOG_DIRS.name);
+    let cordons = cordons.and_then(|(_, value)| value.as_deref());
+    if !(has_tls || cordons.is_some()) || !context.may_on_cluster(Operation::AlterConfigs).await {
+        return Ok(());
+    }
+    context
+        .node
+        .config()
+        .check_cordons(cordons.unwrap_or_default())
+        .or_else(|error| refuse(error.0))?;
+    if !has_tls {
         return Ok(());
     }
     let image = context.node.image();
@@ -79,6 +88,9 @@ fn changes_of(own: &Resource, key: ApiKey, version: i16, body: &[u8]) -> Option<
             let changes =
                 own.configs.into_iter().filter_map(|config| match config.config_operation {
                     SET => Some((config.name, config.value)),
+                    APPEND if config.name == broker::CORDONED_LOG_DIRS.name => {
+                        Some((config.name, config.value))
+                    }
                     DELETE => Some((config.name, None)),
                     // The other operations change lists, which name no files.
                     _ => None,

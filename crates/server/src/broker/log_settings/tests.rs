@@ -138,6 +138,7 @@ fn every_topic_property_is_known_here() {
     ours.extend(TIER_SWITCHES);
     ours.push(BY_QUEUES);
     ours.push(BY_MIRRORS);
+    ours.push(millrace_metadata::config_names::PINNED);
     ours.sort_unstable();
     let rows = properties(Scope::Topic);
     let mut rows: Vec<&str> = rows.map(|row| row.name).collect();

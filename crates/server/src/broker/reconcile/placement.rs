@@ -11,7 +11,7 @@ use millrace_metadata::{Image, Partition, Recovery, Resource, SharedState, UNASS
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
 use millrace_replication::{
-    AssignedReplica, Assignment, Following, Leadership, PlacedReplica, Placement,
+    AssignedReplica, Assignment, Following, Leadership, PlacedReplica, Placement, ThrottledTraffic,
 };
 use millrace_storage::LogSettings;
 
@@ -133,7 +133,10 @@ impl Placement for ImagePlacement {
             id,
             topic: topic.clone(),
             directory: partition.directory(self.me).filter(|id| *id != UNASSIGNED_DIRECTORY),
-            throttled: throttles::throttled_replicas(&own, self.me, id.index, partition),
+            throttled: ThrottledTraffic {
+                moved: throttles::moved_by_job(&self.image, id, partition),
+                ..throttles::throttled_replicas(&own, self.me, id.index, partition)
+            },
             adding: partition.adding.clone(),
             assignment: self.assignment(partition, settings.durability),
             settings,

@@ -1,4 +1,5 @@
-//! Replication throttles (KIP-73), from the settings of `kafka-reassign-partitions.sh --throttle`.
+//! Replication throttles (KIP-73), from the settings of `kafka-reassign-partitions.sh --throttle`, and
+//! the throttle of the running job.
 //!
 //! Leaders push records, so they enforce a follower's rate limit. Each leader counts in the image
 //! the leaders that send throttled partitions to that follower, and takes an equal share.
@@ -7,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_config::{broker, topic};
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, SharedState};
-use millrace_model::{BrokerId, set_of};
+use millrace_model::{BrokerId, PartitionId, set_of};
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
 use crate::broker::log_settings::rate;
@@ -61,7 +62,45 @@ pub(super) fn throttled_replicas(
     let followers = ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS);
     let named = partition.replicas.iter().copied();
     let named = named.filter(|id| *id != me && followers.contains(index, *id));
-    ThrottledTraffic { leading: leaders.contains(index, me), followers: named.collect() }
+    ThrottledTraffic {
+        leading: leaders.contains(index, me),
+        followers: named.collect(),
+        moved: Vec::new(),
+    }
+}
+
+/// The new replicas of a partition to which the throttle of the running job applies. The default throttle does not hold
+/// back a copy that producers are waiting for.
+pub(super) fn moved_by_job(image: &Image, id: PartitionId, partition: &Partition) -> Vec<BrokerId> {
+    let job = image.job().filter(|_| !partition.adding.is_empty() && image.job_move(id).is_some());
+    let takes_writes = || partition.isr.len() >= image.min_insync_of(partition);
+    let is_throttled = job.is_some_and(|job| job.pace.throttle.is_some() || takes_writes());
+    if is_throttled { partition.adding.clone() } else { Vec::new() }
+}
+
+/// `rates` with the limits that `me` enforces for the running job.
+pub(super) fn with_job(
+    rates: ThrottleRates,
+    image: &Image,
+    me: BrokerId,
+    default_rate: u64,
+) -> ThrottleRates {
+    let Some(job) = image.job() else { return rates };
+    let rate = job.pace.throttle.unwrap_or(default_rate);
+    let mut senders: BTreeMap<BrokerId, BTreeSet<BrokerId>> = BTreeMap::new();
+    for state in image.states().map(|count| count.state) {
+        for follower in state.adding.iter().filter(|follower| !state.isr.contains(follower)) {
+            senders.entry(*follower).or_insert_with(|| [me].into()).extend(state.leader);
+        }
+    }
+    let shares =
+        senders.into_iter().map(|(id, senders)| (id, (rate / senders.len() as u64).max(1)));
+    ThrottleRates {
+        job_leading: Some(rate),
+        job_followers: shares.collect(),
+        job_spares_writes: job.pace.throttle.is_none(),
+        ..rates
+    }
 }
 
 /// The topics that have throttled followers, by name. They are few, so an image costs no look at the
@@ -92,7 +131,7 @@ impl ThrottledTopics {
             senders.insert(me);
             Some((id, (limit / senders.len() as u64).max(1)))
         });
-        ThrottleRates { leading, followers: shares.collect() }
+        ThrottleRates { leading, followers: shares.collect(), ..ThrottleRates::default() }
     }
 
     /// The leaders of the partitions in which `follower` is throttled and outside the ISR.
@@ -154,6 +193,8 @@ pub(super) mod tests {
 
     fn register(id: i32) -> Record {
         Record::RegisterBroker(Broker {
+            marks: Default::default(),
+            share: Default::default(),
             node_listener: None,
             file_defaults: Default::default(),
             id: BrokerId(id),
@@ -256,7 +297,7 @@ pub(super) mod tests {
                 [(THROTTLED_LEADER_REPLICAS, leaders), (THROTTLED_FOLLOWER_REPLICAS, followers)];
             let settings = settings.map(|(name, list)| (name.to_owned(), list.to_owned()));
             let in_sync = partition(&[1, 2, 3], &[1, 2, 3]);
-            let expected = ThrottledTraffic { leading, followers: ids(named) };
+            let expected = ThrottledTraffic { leading, followers: ids(named), moved: Vec::new() };
             assert_eq!(
                 throttled_replicas(&settings.into(), BrokerId(1), 5, &in_sync),
                 expected,

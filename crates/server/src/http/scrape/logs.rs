@@ -49,7 +49,7 @@ fn write_slowness(slow: &SlowState, directories: &[DirectoryState], page: &mut P
 
 fn write_health(directories: &[DirectoryState], page: &mut Page) {
     let count = |health| directories.iter().filter(|directory| directory.health == health).count();
-    let least_free = directories.iter().map(|directory| directory.free_bytes).min();
+    let least_free = directories.iter().map(|directory| directory.space.free).min();
     page.set(catalog::LOG_DIRECTORY_LEAST_FREE_BYTES, least_free.unwrap_or(0));
     page.set(catalog::LOG_DIRECTORIES_FULL, count(DirectoryHealth::LowSpace));
     page.set(

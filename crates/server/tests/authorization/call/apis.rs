@@ -77,6 +77,9 @@ apis! {
         describe_log_dirs_response::DescribeLogDirsResponse;
     DescribeProducers: describe_producers_request::DescribeProducersRequest,
         describe_producers_response::DescribeProducersResponse;
+    DescribeMoves: describe_moves_request::DescribeMovesRequest,
+        describe_moves_response::DescribeMovesResponse;
+    AlterMoves: alter_moves_request::AlterMovesRequest, alter_moves_response::AlterMovesResponse;
     ManageStore: manage_store_request::ManageStoreRequest,
         manage_store_response::ManageStoreResponse;
     CallRegistry: call_registry_request::CallRegistryRequest,

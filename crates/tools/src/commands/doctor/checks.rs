@@ -10,6 +10,7 @@ mod leaders;
 mod losses;
 mod master_keys;
 mod mirrors;
+mod moves;
 mod nodes;
 mod placement;
 mod quorum;
@@ -24,6 +25,7 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
+use self::causes::Fault;
 use super::facts::Facts;
 use super::finding::Finding;
 use super::wording::Commands;
@@ -42,6 +44,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     losses::check,
     master_keys::check,
     mirrors::check,
+    moves::check,
     nodes::certificates,
     nodes::clocks,
     nodes::flapping,
@@ -62,6 +65,15 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     writes::mqtt_routes,
     writes::probe,
 ];
+
+/// Whether a check has found something for which a rebalance may be the advice, so that it needs a plan.
+pub fn needs_plan(facts: &Facts) -> bool {
+    let is_full = |fault: &Fault| matches!(fault, Fault::DiskFull(_) | Fault::DiskNearlyFull(_));
+    facts.has_partitions
+        && (causes::trace(facts).keys().any(|(_, fault)| is_full(fault))
+            || leaders::are_skewed(facts)
+            || !placement::at_risk_by_rack(facts).is_empty())
+}
 
 /// The findings of all checks, worst first.
 pub fn all(facts: &Facts, commands: &Commands) -> Vec<Finding> {

@@ -68,6 +68,8 @@ pub enum Check {
     Throttle,
     LeaderSkew,
     Upgrade,
+    Job,
+    Balancer,
     Reassignment,
     SeparateControllers,
 }

@@ -5,6 +5,7 @@ mod groups;
 mod listeners;
 mod metadata;
 mod mirrors;
+mod moves;
 mod offsets;
 mod schemas;
 mod survey;
@@ -46,6 +47,8 @@ pub async fn facts(
     }
     Box::pin(mirrors::gather(&survey, &mut facts)).await;
     facts.registry = Box::pin(schemas::gather(&survey, &facts)).await;
+    let wants_plan = super::checks::needs_plan(&facts);
+    Box::pin(moves::gather(&survey, &mut facts, wants_plan)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)
 }

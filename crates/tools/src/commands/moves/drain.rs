@@ -5,14 +5,16 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use millrace_client::ClientError;
 use millrace_command_support::failure::Failure;
-use millrace_command_support::moves::layout::{Layout, Move};
 use millrace_command_support::moves::survey;
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
+use millrace_protocol::messages::describe_moves_response::DescribeMovesResponse;
+use millrace_protocol::moves::goal;
 
-use super::job::{Job, MoveArgs};
-use super::mover::ignore_gone;
-use super::{brokers, hosted, planner};
-use crate::admin::{join, partition_name};
+use super::run::{MoveArgs, Run};
+use super::{brokers, hosted, job};
+use crate::admin::join;
+use crate::commands::reassign_partitions::plan::numbers;
 
 /// How often the command looks whether a broker has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,91 +62,85 @@ async fn drain(mut ids: Vec<i32>, stop_timeout: u64, options: MoveArgs) -> Resul
     ids.sort_unstable();
     ids.dedup();
     let ids = survey::brokers(&ids);
-    let mut job = Job::open(&format!("drain-{}", join(&ids, "-")), options).await?;
-    let mut layout = job.survey().await?;
-    // A broker that an earlier run has unregistered is no mistake.
-    let is_first_run = job.journal.notes.partitions.is_empty();
-    if let Some(id) = ids.iter().find(|id| is_first_run && !layout.brokers.contains_key(id)) {
-        let known = join(layout.brokers.keys(), ", ");
-        return Err(Failure::new(format!("The cluster has no broker {id}, only {known}.")));
+    let mut run = Run::open(&format!("drain-{}", join(&ids, "-")), options).await?;
+    if run.args.undo {
+        return undo(&mut run, &ids).await;
     }
-    if job.args.undo {
-        return undo(&mut job, &layout, &ids).await;
-    }
-    let mut moves = plan(&layout, &ids)?;
-    if !job.propose(&layout, &moves, Some(&format!("Drain broker {}?", join(&ids, " and "))))? {
+    let request =
+        DescribeMovesRequest { goal: goal::DRAIN, brokers: numbers(&ids), ..Default::default() };
+    let plan = job::describe(&run.cluster, &request).await?;
+    check_known(&run, &plan, &ids)?;
+    if !run.propose(&plan, Some(&format!("Drain broker {}?", join(&ids, " and "))))? {
         return Ok(());
     }
-    cordon(&job, &ids, Some("*")).await?;
-    // Topics may have been created between the survey and the cordon.
-    loop {
-        job.carry_out(&layout, moves).await?;
-        // Two layouts of a million partitions need not be in memory at once.
-        drop(layout);
-        layout = job.survey().await?;
-        moves = plan(&layout, &ids)?;
-        if moves.is_empty() {
-            break;
-        }
-    }
-    job.finish()?;
+    cordon(&run, &ids, Some("*")).await?;
+    // Topics may have been created between the plan and the cordon.
+    let plan =
+        if plan.moves.is_empty() { job::describe(&run.cluster, &request).await? } else { plan };
+    run.carry_out(&request, plan).await?;
+    run.finish()?;
     let mut gone = Vec::new();
-    job.stop().or(retire(&job, &layout, ids, Duration::from_secs(stop_timeout), &mut gone)).await?;
-    job.print_result(&gone);
-    job.stop().verdict()
+    run.stop().or(retire(&run, ids, Duration::from_secs(stop_timeout), &mut gone)).await?;
+    run.print_result(&gone);
+    run.stop().verdict()
 }
 
-fn plan(layout: &Layout, ids: &[BrokerId]) -> Result<Vec<Move>, Failure> {
-    planner::drain(layout, ids).map_err(|partition| {
-        let name = partition_name(&partition);
-        let factor = layout.partitions[&partition].replicas.len();
-        Failure::new(format!(
-            "Too few brokers would be left for {name} with its replication factor of {factor}; \
-             add a broker first."
-        ))
-    })
+/// A broker that an earlier run has unregistered is no mistake.
+fn check_known(run: &Run, plan: &DescribeMovesResponse, ids: &[BrokerId]) -> Result<(), Failure> {
+    let known = Vec::from_iter(plan.brokers.iter().map(|broker| broker.broker_id));
+    let is_first_run = run.file.notes.partitions.is_empty() && job::already_running(plan).is_none();
+    match ids.iter().find(|id| is_first_run && !known.contains(&id.get())) {
+        Some(id) => Err(Failure::new(format!(
+            "The cluster has no broker {id}, only {}.",
+            join(known, ", ")
+        ))),
+        None => Ok(()),
+    }
 }
 
-async fn undo(job: &mut Job, layout: &Layout, ids: &[BrokerId]) -> Result<(), Failure> {
-    if job.journal.notes.partitions.is_empty() {
-        let path = job.journal.path().display();
+async fn undo(run: &mut Run, ids: &[BrokerId]) -> Result<(), Failure> {
+    let request = run.way_back();
+    let plan = job::describe(&run.cluster, &request).await?;
+    check_known(run, &plan, ids)?;
+    if request.origins.is_empty() {
+        let path = run.file.path().display();
         eprintln!(
             "WARN: {path} has no rollback plan for this cluster, so only the cordon is removed."
         );
     }
-    let moves = job.way_back(layout)?;
-    if job.propose(layout, &moves, Some("Undo the drain?"))? {
-        cordon(job, ids, None).await?;
-        job.carry_out(layout, moves).await?;
-        job.finish()?;
-        job.print_result(&[]);
+    if run.propose(&plan, Some("Undo the drain?"))? {
+        cordon(run, ids, None).await?;
+        run.carry_out(&request, plan).await?;
+        run.finish()?;
+        run.print_result(&[]);
     }
     Ok(())
 }
 
-async fn cordon(job: &Job, ids: &[BrokerId], directories: Option<&str>) -> Result<(), ClientError> {
+/// A broker may be unregistered at any time.
+fn ignore_gone(error: ClientError) -> Result<(), ClientError> {
+    if error.code() == Some(ErrorCode::BrokerIdNotRegistered) { Ok(()) } else { Err(error) }
+}
+
+async fn cordon(run: &Run, ids: &[BrokerId], directories: Option<&str>) -> Result<(), ClientError> {
     for id in ids {
-        match job.cluster.alter_broker(*id, &[("cordoned.log.dirs", directories)]).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => eprintln!(
-                "WARN: the controller is too old to cordon broker {id}; create no topics until \
-                 that broker is unregistered."
-            ),
-            outcome => outcome.or_else(ignore_gone)?,
-        }
+        run.cluster
+            .alter_broker(*id, &[("cordoned.log.dirs", directories)])
+            .await
+            .or_else(ignore_gone)?;
     }
     Ok(())
 }
 
 /// Unregisters each of the empty brokers once it has stopped: a broker that runs would register again.
 async fn retire(
-    job: &Job,
-    layout: &Layout,
+    run: &Run,
     mut ids: Vec<BrokerId>,
     limit: Duration,
     gone: &mut Vec<BrokerId>,
 ) -> Result<(), ClientError> {
-    let cluster = &job.cluster;
-    let output = job.args.output;
+    let cluster = &run.cluster;
+    let output = run.args.output;
     let began = Instant::now();
     for voter in
         cluster.describe_quorum().await?.voters.iter().filter(|voter| ids.contains(&voter.id))
@@ -155,11 +151,12 @@ async fn retire(
             voter.id
         ));
     }
-    for id in ids.iter().filter(|id| !layout.is_down(**id) && !limit.is_zero()) {
+    let live = || cluster.retry("the brokers", || cluster.node_ids());
+    let running = live().await?;
+    for id in ids.iter().filter(|id| running.contains(id) && !limit.is_zero()) {
         output
             .note(format!("Broker {id} is empty; stop it now. Waiting up to {limit:?} for that."));
     }
-    let live = || cluster.retry("the brokers", || cluster.node_ids());
     while !ids.is_empty() {
         let running = live().await?;
         if ids.iter().all(|id| running.contains(id)) {

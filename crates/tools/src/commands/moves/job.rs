@@ -1,206 +1,176 @@
-//! The options and the steps that a drain and a rebalance share.
+//! Submits a plan to the controller as a job, and follows that job to its end.
 
-use std::cell::OnceCell;
-use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::Args;
-use millrace_client::ClusterClient;
-use millrace_command_support::connect::Bootstrap;
-use millrace_command_support::failure::{Failure, refuse_if};
-use millrace_command_support::moves::layout::{Layout, Move};
-use millrace_command_support::moves::survey;
-use millrace_command_support::output::Output;
+use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::moves::jobs;
 use millrace_command_support::stop::Stop;
-use millrace_model::BrokerId;
-use serde_json::json;
-use tokio::signal::unix::SignalKind;
+use millrace_host::Backoff;
+use millrace_model::{ErrorCode, Uuid};
+use millrace_protocol::messages::alter_moves_request::{
+    AlterMovesRequest, WantedMove, WantedPlace,
+};
+use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
+use millrace_protocol::messages::describe_moves_response::{
+    DescribeMovesResponse, DescribedJob, PlannedMove,
+};
+use millrace_protocol::moves::{action, state};
 
-use super::journal::Journal;
-use super::mover::{self, Pace};
-use super::report;
-use crate::admin::{confirm, partition_name};
-use crate::commands::reassign_partitions::plan::{numbers, plural};
+use super::meter::Meter;
+use crate::commands::reassign_partitions::plan::plural;
 
-/// The options of a command that moves replicas.
-#[derive(Args, Debug)]
-pub struct MoveArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Do not ask for confirmation
-    #[arg(long, short)]
-    yes: bool,
-    /// Only show the plan
-    #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
-    /// Move the replicas back to where they were before the command
-    #[arg(long)]
-    pub undo: bool,
-    #[command(flatten)]
+/// The pauses between two looks at a job.
+const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
+
+/// How fast partitions move.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct Pace {
+    /// Limit the bytes per second that each broker sends and receives for the moves, for example
+    /// 50000000 or 50M [default: millrace.move.bytes.per.second more than producers write]
+    #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
+    pub throttle: Option<i64>,
+    /// How many partitions move at a time [default: 50, and more if they are small]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..=500))]
+    pub batch: Option<i16>,
+}
+
+/// The jobs and the balancer, with a plan if the request has a goal.
+pub async fn describe(
+    cluster: &ClusterClient,
+    request: &DescribeMovesRequest,
+) -> Result<DescribeMovesResponse, ClientError> {
+    cluster.retry("the controller", || cluster.describe_moves(request)).await
+}
+
+/// The running job, if it has the goal of the plan. An earlier command has started it.
+pub fn already_running(plan: &DescribeMovesResponse) -> Option<&DescribedJob> {
+    jobs::running(plan).filter(|job| job.title == plan.title)
+}
+
+/// Whether the plan has more moves than one job takes.
+pub fn is_partial(plan: &DescribeMovesResponse) -> bool {
+    plan.moves.len() < plan.move_count as usize
+}
+
+/// Runs the plan as the job `id`, or follows the job that is already running for it. Returns the number of partitions
+/// that have changed. A signal cancels the job, but the end of this process does not.
+pub async fn run(
+    cluster: &ClusterClient,
+    plan: &DescribeMovesResponse,
+    id: Uuid,
     pace: Pace,
-    /// The file that stores the rollback plan [default: millrace-drain-ID.json or
-    /// millrace-rebalance.json]
-    #[arg(long, value_name = "FILE")]
-    state_file: Option<PathBuf>,
-    /// Text or JSON.
-    #[command(flatten)]
-    pub output: Output,
+    stop: &Stop,
+) -> Result<usize, Failure> {
+    let running = already_running(plan);
+    if running.is_none() && plan.moves.is_empty() {
+        return Ok(0);
+    }
+    let start = AlterMovesRequest {
+        action: action::START,
+        job_id: id,
+        title: plan.title.clone(),
+        throttle: pace.throttle.or_else(|| running.map(|job| job.throttle)).unwrap_or(-1),
+        batch: pace.batch.unwrap_or(-1),
+        moves: plan.moves.iter().map(wanted).collect(),
+        ..Default::default()
+    };
+    let id = match running {
+        Some(job) if pace.throttle.is_none() && pace.batch.is_none() => job.job_id,
+        Some(job) => cluster.alter_moves(&start).await.map(|_| job.job_id)?,
+        None => cluster.alter_moves(&start).await?,
+    };
+    let ended = tokio::select! {
+        biased;
+        () = stop.requested() => Box::pin(cancel(cluster, id)).await?,
+        ended = Box::pin(follow(cluster, id)) => ended?,
+    };
+    let changed = conclude(&ended, plan);
+    changed.map_err(|failure| failure.with_exit_code(stop.exit_code().unwrap_or(1)))
 }
 
-/// One run of a drain or a rebalance.
-pub struct Job {
-    /// The options of the command.
-    pub args: MoveArgs,
-    /// The client of the cluster.
-    pub cluster: ClusterClient,
-    /// The state file of the command.
-    pub journal: Journal,
-    /// Listens for signals from the first move on. Until then, a signal ends the process at once.
-    stop: OnceCell<Stop>,
-    moved: usize,
-}
-
-impl Job {
-    /// Connects, and cleans up after a run that was killed.
-    pub async fn open(name: &str, args: MoveArgs) -> Result<Job, Failure> {
-        let cluster = args.bootstrap.cluster(name)?;
-        // From here on the client asks one broker, which has applied each change that it has answered.
-        let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
-        let path =
-            args.state_file.clone().unwrap_or_else(|| format!("millrace-{name}.json").into());
-        let mut journal = Journal::open(path, cluster_id)?;
-        if !args.dry_run {
-            mover::clean_up(&cluster, &mut journal).await?;
-        }
-        Ok(Job { args, cluster, journal, stop: OnceCell::new(), moved: 0 })
-    }
-
-    /// The layout to plan from. Fails while another command moves partitions, and if topics are hidden.
-    pub async fn survey(&self) -> Result<Layout, Failure> {
-        if let Some(name) = self.cluster.list_reassignments().await?.keys().next() {
-            return Err(Failure::new(format!(
-                "{} is already being reassigned; wait until `millrace reassign-partitions --list` \
-                 shows no reassignment, or cancel the reassignments. If the move waits for a \
-                 broker that is gone, assign the partition to other brokers with `millrace \
-                 reassign-partitions --execute --additional`.",
-                partition_name(name)
-            )));
-        }
-        let layout = self.cluster.retry("the brokers", || survey::whole(&self.cluster)).await?;
-        let hidden = layout.hidden_topics;
-        refuse_if(
-            hidden > 0,
-            format!(
-                "This user may not describe {hidden} topic(s), so a plan would miss their \
-                 replicas; grant the user Describe on all topics, including internal topics."
-            ),
-        )?;
-        Ok(layout)
-    }
-
-    /// The moves that restore the replicas in the journal. Partitions whose replication factor has
-    /// changed are left out.
-    pub fn way_back(&mut self, layout: &Layout) -> Result<Vec<Move>, Failure> {
-        self.journal.notes.finished = false;
-        let moves = Vec::from_iter(self.journal.notes.partitions.iter().filter_map(|origin| {
-            let name = (origin.topic.clone(), origin.partition);
-            let to = survey::brokers(&origin.replicas);
-            let now = layout.partitions.get(&name)?;
-            (now.replicas != to && now.replicas.len() == to.len()).then(|| Move::of(&name, now, to))
-        }));
-        match moves.iter().flat_map(|planned| &planned.to).find(|id| layout.is_down(**id)) {
-            Some(id) => {
-                Err(Failure::new(format!("The rollback needs broker {id}; start it first.")))
-            }
-            None => Ok(moves),
-        }
-    }
-
-    /// Shows a plan, and returns whether to carry it out. The user must confirm only if there is a
-    /// `question`.
-    pub fn propose(
-        &self,
-        layout: &Layout,
-        moves: &[Move],
-        question: Option<&str>,
-    ) -> Result<bool, Failure> {
-        report::print(layout, moves, self.args.output);
-        if let Some(why) = obstacles(layout, moves) {
-            eprintln!("WARN: {why}");
-        }
-        if let Some(question) = question.filter(|_| !self.args.yes && !self.args.dry_run) {
-            confirm(question, "Nothing was moved")?;
-        }
-        Ok(!self.args.dry_run)
-    }
-
-    /// Makes the moves that can end, and then fails if there are others.
-    pub async fn carry_out(
-        &mut self,
-        layout: &Layout,
-        mut moves: Vec<Move>,
-    ) -> Result<(), Failure> {
-        let blocked = obstacles(layout, &moves);
-        moves.retain(|planned| layout.obstacle(planned).is_none());
-        self.moved += moves.len();
-        let stop = self.stop().clone();
-        let unelected =
-            mover::run(&self.cluster, &mut self.journal, moves, self.args.pace, &stop).await?;
-        self.moved -= unelected.iter().filter(|planned| planned.from == planned.to).count();
-        if let Some(Move { partition, to, .. }) = unelected.first() {
-            eprintln!(
-                "WARN: The preferred leader of {} partition{} cannot lead now, for example broker {} \
-                 of {}. That broker is slow or out of sync; run `millrace doctor`.",
-                unelected.len(),
-                plural(unelected.len()),
-                to[0],
-                partition_name(partition)
-            );
-        }
-        if let Some(code) = stop.exit_code() {
-            let text = "Stopped: no partition is moving, and no throttle is left. Run the command \
-                        again to continue, or with --undo to roll back.";
-            return Err(Failure::new(text).with_exit_code(code));
-        }
-        blocked.map(Failure::new).map_or(Ok(()), Err)
-    }
-
-    /// The signals that end the command in order.
-    pub fn stop(&self) -> &Stop {
-        self.stop.get_or_init(|| {
-            let mut signals = vec![SignalKind::interrupt(), SignalKind::terminate()];
-            // Under `nohup` the output is no terminal, and a hangup stays ignored.
-            signals.extend(std::io::stderr().is_terminal().then(SignalKind::hangup));
-            Stop::on(&signals)
-        })
-    }
-
-    /// Closes the journal after the last move.
-    pub fn finish(&mut self) -> Result<(), Failure> {
-        let moved = format!("Changed {} partition{}.", self.moved, plural(self.moved));
-        if self.args.undo {
-            self.args.output.line(moved);
-            return self.journal.remove();
-        }
-        self.journal.finish()?;
-        if self.moved > 0 {
-            let path = self.journal.path().display();
-            self.args.output.line(format!("{moved} The rollback plan for --undo is in {path}."));
-        }
-        Ok(())
-    }
-
-    /// Prints the last document of `-o json`.
-    pub fn print_result(&self, unregistered: &[BrokerId]) {
-        self.args
-            .output
-            .json(&json!({"changed": self.moved, "unregistered": numbers(unregistered)}));
+fn wanted(planned: &PlannedMove) -> WantedMove {
+    let places =
+        planned.directories.iter().map(|one| WantedPlace::new(one.broker_id, one.directory_id));
+    WantedMove {
+        topic_id: planned.topic_id,
+        partition_index: planned.partition_index,
+        before: planned.before.clone(),
+        after: planned.after.clone(),
+        directories: places.collect(),
+        bytes: planned.bytes,
+        is_urgent: planned.is_urgent,
+        ..Default::default()
     }
 }
 
-fn obstacles(layout: &Layout, moves: &[Move]) -> Option<String> {
-    let mut all = moves.iter().filter_map(|planned| layout.obstacle(planned));
-    let first = all.next()?;
-    let count = 1 + all.count();
-    Some(format!("{count} partition{} cannot move: {first}.", plural(count)))
+async fn follow(cluster: &ClusterClient, id: Uuid) -> Result<DescribedJob, Failure> {
+    let lost = |why: String| {
+        Failure::new(format!(
+            "Cannot follow the job ({why}). It does not depend on this command; run `millrace moves status`."
+        ))
+    };
+    let mut backoff = LOOKS;
+    let mut meter = None;
+    loop {
+        let status = describe(cluster, &DescribeMovesRequest::default()).await;
+        let jobs = status.map_err(|error| lost(error.to_string()))?.jobs;
+        let job = jobs.into_iter().find(|job| job.job_id == id);
+        let job = job.ok_or_else(|| lost("the cluster no longer lists it".to_owned()))?;
+        if job.state != state::RUNNING {
+            return Ok(job);
+        }
+        meter.get_or_insert_with(|| Meter::of(&job)).show(&job);
+        backoff.pause().await;
+    }
+}
+
+async fn cancel(cluster: &ClusterClient, id: Uuid) -> Result<DescribedJob, Failure> {
+    let request = AlterMovesRequest { action: action::CANCEL, job_id: id, ..Default::default() };
+    match cluster.alter_moves(&request).await {
+        Err(error) if error.code() != Some(ErrorCode::NoReassignmentInProgress) => Err(
+            Failure::new(format!("Cannot cancel the job ({error}); run `millrace moves cancel`.")),
+        ),
+        _ => follow(cluster, id).await,
+    }
+}
+
+fn conclude(job: &DescribedJob, plan: &DescribeMovesResponse) -> Result<usize, Failure> {
+    let reason = if job.reason.is_empty() { String::new() } else { format!(": {}", job.reason) };
+    if job.state != state::COMPLETE {
+        return Err(Failure::new(format!(
+            "Stopped: {}{reason}. Finished moves remain; run the command again to continue.",
+            jobs::summary(job)
+        )));
+    }
+    let unelected = job.unelected as usize;
+    if unelected > 0 {
+        eprintln!(
+            "WARN: The preferred leader of {unelected} partition{} cannot lead now, because that \
+             broker is slow or out of sync; run `millrace doctor`.",
+            plural(unelected)
+        );
+    }
+    let elections = plan.moves.iter().filter(|planned| planned.before == planned.after).count();
+    Ok(job.moves as usize - unelected.min(elections))
+}
+
+fn parse_rate(text: &str) -> Result<i64, &'static str> {
+    let units = [("K", 10), ("M", 20), ("G", 30), ("", 0)];
+    let rate = units.into_iter().find_map(|(unit, shift)| {
+        text.to_uppercase().strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(1 << shift)
+    });
+    rate.filter(|rate| *rate > 0)
+        .ok_or("expected bytes per second above 0, optionally with K, M or G for powers of 1024")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rate_may_have_a_unit() {
+        assert_eq!(["7", "2k", "50M"].map(super::parse_rate), [Ok(7), Ok(2048), Ok(50 << 20)]);
+        for wrong in ["", "0", "-1", "M", "1.5G", "9999999999999G"] {
+            assert!(super::parse_rate(wrong).is_err(), "{wrong}");
+        }
+    }
 }

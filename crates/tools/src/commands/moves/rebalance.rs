@@ -1,40 +1,34 @@
-//! `millrace rebalance`: evens out the replicas, leaders and bytes of the brokers.
+//! `millrace rebalance`: evens out the replicas, leaders and disks of the brokers.
 
 use millrace_command_support::failure::{Failure, refuse_if};
-use millrace_command_support::moves::layout::{Layout, Move};
+use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
+use millrace_protocol::moves::goal;
 
-use super::job::Job;
-pub use super::job::MoveArgs;
-use super::planner;
+use super::job;
+pub use super::run::MoveArgs;
+use super::run::Run;
 
 /// Runs `millrace rebalance`.
 pub async fn run(args: MoveArgs) -> Result<(), Failure> {
-    let mut job = Job::open("rebalance", args).await?;
-    let path = job.journal.path().display();
+    let mut run = Run::open("rebalance", args).await?;
+    let path = run.file.path().display();
     refuse_if(
-        job.args.undo && job.journal.notes.partitions.is_empty(),
+        run.args.undo && run.file.notes.partitions.is_empty(),
         format!(
             "There is no rollback plan for this cluster in {path}; specify the right file with \
              --state-file."
         ),
     )?;
-    let layout = job.survey().await?;
-    let moves = if job.args.undo { job.way_back(&layout)? } else { plan(&layout)? };
-    if job.propose(&layout, &moves, (!moves.is_empty()).then_some("Execute this plan?"))? {
-        job.carry_out(&layout, moves).await?;
-        job.finish()?;
-        job.print_result(&[]);
+    let request = if run.args.undo {
+        run.way_back()
+    } else {
+        DescribeMovesRequest { goal: goal::REBALANCE, ..Default::default() }
+    };
+    let plan = job::describe(&run.cluster, &request).await?;
+    if run.propose(&plan, (!plan.moves.is_empty()).then_some("Execute this plan?"))? {
+        run.carry_out(&request, plan).await?;
+        run.finish()?;
+        run.print_result(&[]);
     }
     Ok(())
-}
-
-/// Plans a rebalance, but not while a broker with replicas is down: if that broker is only
-/// restarting, the plan would have to be taken back afterwards.
-fn plan(layout: &Layout) -> Result<Vec<Move>, Failure> {
-    match layout.loads().iter().find(|(id, load)| layout.is_down(**id) && load.replicas > 0) {
-        Some((id, _)) => Err(Failure::new(format!(
-            "Broker {id} is down; start it, or remove it with `millrace broker drain {id}`."
-        ))),
-        None => Ok(planner::rebalance(layout)),
-    }
 }

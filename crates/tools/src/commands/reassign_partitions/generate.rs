@@ -6,6 +6,7 @@ use std::path::Path;
 use millrace_client::{BrokerNode, ClusterClient};
 use millrace_command_support::failure::{Failure, refuse_if};
 use millrace_command_support::output::Output;
+use millrace_placement::{Candidate, NewPartitions};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -68,9 +69,7 @@ fn read_topics(path: &Path) -> Result<Vec<String>, Failure> {
     Ok(topics)
 }
 
-/// Assigns the partitions to `brokers`, which take turns as leaders. A follower goes to the rack
-/// with the fewest replicas of the partition, and there to the broker with the fewest replicas of
-/// all. Ties rotate, so that the partitions of a failed leader go to different brokers.
+/// Assigns the partitions to `brokers` as if they were new.
 fn spread(current: &Assignment, brokers: &[BrokerNode]) -> Result<Assignment, Failure> {
     let count = brokers.len();
     let with_rack = brokers.iter().filter(|broker| broker.rack.is_some()).count();
@@ -83,30 +82,30 @@ fn spread(current: &Assignment, brokers: &[BrokerNode]) -> Result<Assignment, Fa
         count == 0,
         "All brokers are currently fenced, or have all their log directories cordoned.",
     )?;
-    let leaderships = |place| current.len() / count + usize::from(place < current.len() % count);
-    let mut load = Vec::from_iter((0..count).map(leaderships));
+    let mut candidates = Vec::from_iter(brokers.iter().map(|broker| Candidate {
+        id: broker.id,
+        rack: broker.rack.as_deref(),
+        ..Candidate::default()
+    }));
+    let mut turns = 0_u64;
+    // Ties are broken alike in each run.
+    let mut scatter = || {
+        turns += 1;
+        turns.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    };
     let mut proposed = Assignment::new();
-    for (turn, (partition, replicas)) in current.iter().enumerate() {
-        let mut chosen = vec![turn % count];
-        while chosen.len() < replicas.len() {
-            let in_rack = |place: usize| {
-                chosen.iter().filter(|other| brokers[**other].rack == brokers[place].rack).count()
-            };
-            let others =
-                (0..count - 1).map(|step| (turn + 1 + (step + turn / count) % (count - 1)) % count);
-            let free = others.filter(|place| !chosen.contains(place));
-            let Some(best) = free.min_by_key(|place| (in_rack(*place), load[*place])) else {
-                return Err(Failure::new(format!(
-                    "The target replication factor of {} cannot be reached because only {count} \
-                     broker(s) are registered or some brokers have all their log directories \
-                     cordoned.",
-                    replicas.len()
-                )));
-            };
-            load[best] += 1;
-            chosen.push(best);
-        }
-        proposed.insert(partition.clone(), chosen.iter().map(|place| brokers[*place].id).collect());
+    let partitions = Vec::from_iter(current);
+    for alike in partitions.chunk_by(|one, next| one.0.0 == next.0.0 && one.1.len() == next.1.len())
+    {
+        let factor = alike[0].1.len();
+        let mut new = NewPartitions::new(candidates.clone(), factor, &|_, _| Vec::new()).ok_or_else(|| {
+            Failure::new(format!(
+                "The target replication factor of {factor} cannot be reached because only {count} \
+                 broker(s) are registered or some brokers have all their log directories cordoned."
+            ))
+        })?;
+        proposed.extend(alike.iter().map(|(name, _)| ((*name).clone(), new.place(&mut scatter))));
+        candidates = new.candidates().collect();
     }
     Ok(proposed)
 }

@@ -25,7 +25,7 @@ use super::findings::Cure;
 use super::limits::{COPY_PAUSE, MAX_COPIES, PAUSE, STALL_LIMIT};
 use super::merge::places;
 use crate::admin::{join, partition_name};
-use crate::commands::moves::journal::{Journal, Origin};
+use crate::commands::moves::state_file::{Origin, StateFile};
 use crate::commands::reassign_partitions::plan::numbers;
 
 /// The repair of one partition.
@@ -44,13 +44,13 @@ impl Repair<'_> {
     ///
     /// # Errors
     /// If a replica stays damaged, a step fails, or a signal comes.
-    pub async fn run(&self, journal: &mut Journal) -> Result<Examined, Failure> {
-        self.resume(journal).await?;
+    pub async fn run(&self, file: &mut StateFile) -> Result<Examined, Failure> {
+        self.resume(file).await?;
         let mut copied = Vec::new();
         loop {
             let examined = self.unless_stopped(Box::pin(self.examine())).await?;
             let Some((damaged, whole)) = self.choose(&examined)? else {
-                self.finish(journal).await?;
+                self.finish(file).await?;
                 return Ok(examined);
             };
             refuse_if(
@@ -58,7 +58,7 @@ impl Repair<'_> {
                 format!("broker {damaged} is damaged again after each copy; upgrade it first"),
             )?;
             copied.push(damaged);
-            Box::pin(self.copy(journal, &examined.compared, damaged, &whole)).await?;
+            Box::pin(self.copy(file, &examined.compared, damaged, &whole)).await?;
         }
     }
 
@@ -112,16 +112,16 @@ impl Repair<'_> {
     /// those that were compared.
     async fn copy(
         &self,
-        journal: &mut Journal,
+        file: &mut StateFile,
         replicas: &[BrokerId],
         damaged: BrokerId,
         whole: &[BrokerId],
     ) -> Result<(), Failure> {
         self.check_ready(replicas, damaged).await?;
-        if self.origin(journal).is_none() {
+        if self.origin(file).is_none() {
             let (topic, partition) = self.name.clone();
-            journal.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
-            journal.save()?;
+            file.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
+            file.save()?;
         }
         let others =
             replicas.iter().filter(|broker| !whole.contains(broker) && **broker != damaged);
@@ -260,8 +260,8 @@ impl Repair<'_> {
     }
 
     /// Brings back the replica that an earlier run has removed, and waits for a copy that it began.
-    async fn resume(&self, journal: &mut Journal) -> Result<(), Failure> {
-        let Some(original) = self.origin(journal) else { return Ok(()) };
+    async fn resume(&self, file: &mut StateFile) -> Result<(), Failure> {
+        let Some(original) = self.origin(file) else { return Ok(()) };
         let state = self.state().await?;
         let mut absent = original.clone();
         absent.retain(|broker| !state.replicas.contains(broker));
@@ -271,7 +271,7 @@ impl Repair<'_> {
         match absent[..] {
             _ if absent.len() > 1 || state.replicas.len() + absent.len() != original.len() => {
                 eprintln!("Note: another command has moved {}.", partition_name(self.name));
-                self.forget(journal)
+                self.forget(file)
             }
             [broker] => {
                 self.tell(
@@ -293,28 +293,28 @@ impl Repair<'_> {
     }
 
     /// Restores the original order of the replicas and the preferred leader: step 6 of a repair.
-    async fn finish(&self, journal: &mut Journal) -> Result<(), Failure> {
-        let Some(original) = self.origin(journal) else { return Ok(()) };
+    async fn finish(&self, file: &mut StateFile) -> Result<(), Failure> {
+        let Some(original) = self.origin(file) else { return Ok(()) };
         let present = self.state().await?.replicas;
         if set_of(&present) == set_of(&original) {
             self.reassign(&original, false).await?;
             self.elect().await?;
         }
-        self.forget(journal)
+        self.forget(file)
     }
 
-    fn origin(&self, journal: &Journal) -> Option<Vec<BrokerId>> {
-        let found = journal.notes.partitions.iter().find(|origin| is_of(origin, self.name))?;
+    fn origin(&self, file: &StateFile) -> Option<Vec<BrokerId>> {
+        let found = file.notes.partitions.iter().find(|origin| is_of(origin, self.name))?;
         Some(found.replicas.iter().copied().map(BrokerId).collect())
     }
 
     /// Takes the partition out of the state file, and removes the file with its last partition.
-    pub fn forget(&self, journal: &mut Journal) -> Result<(), Failure> {
-        if journal.notes.partitions.iter().all(|origin| is_of(origin, self.name)) {
-            return journal.remove().map(|()| journal.notes.partitions.clear());
+    pub fn forget(&self, file: &mut StateFile) -> Result<(), Failure> {
+        if file.notes.partitions.iter().all(|origin| is_of(origin, self.name)) {
+            return file.remove().map(|()| file.notes.partitions.clear());
         }
-        journal.notes.partitions.retain(|origin| !is_of(origin, self.name));
-        journal.save()
+        file.notes.partitions.retain(|origin| !is_of(origin, self.name));
+        file.save()
     }
 
     async fn unless_stopped<T>(

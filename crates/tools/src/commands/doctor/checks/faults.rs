@@ -1,6 +1,7 @@
 //! One finding for each fault of a broker or disk, with the partitions that suffer from it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use millrace_client::TopicPartition;
 use millrace_command_support::explanation::quoted;
@@ -123,16 +124,38 @@ impl Case<'_> {
         if self.facts.has_partitions {
             problem = format!("{problem}, and logs use {}", size(by_topic.values().sum()));
         }
-        let finding = Check::DiskFull.found(Severity::critical_if(is_full), problem).step(
-            "enlarge the disk, delete other files on it, or rebalance the brokers",
-            [self.commands.line("rebalance", "")],
-        );
+        let mut finding = Check::DiskFull.found(Severity::critical_if(is_full), problem);
+        if let Some(freed) = self.freed_by_rebalance(path) {
+            let advice = format!("move {} to other disks", size(freed));
+            finding = finding.step(&advice, [self.commands.line("rebalance", "")]);
+        }
+        let folders =
+            self.facts.brokers[&self.id].set_aside.folders.iter().map(|folder| &folder.path);
+        let folders = Vec::from_iter(folders.filter(|folder| Path::new(folder).starts_with(path)));
+        if !folders.is_empty() {
+            let advice = "on the broker's machine, remove those set-aside folders whose records you do not \
+                          need; the findings `set-aside` describe them, and this shows their sizes";
+            let sizes = folders
+                .into_iter()
+                .fold("du -sh".to_owned(), |line, folder| format!("{line} {}", quoted(folder)));
+            finding = finding.step(advice, [sizes]);
+        }
+        let finding =
+            finding.step("enlarge the disk, delete other files on it, or add a broker", []);
         let Some((topic, bytes)) = by_topic.into_iter().max_by_key(|(_, bytes)| *bytes) else {
             return finding;
         };
         let advice = format!("or lower the retention of the largest topic there ({})", size(bytes));
         let arguments = format!("--describe --all --topic {} | grep retention", quoted(topic));
         finding.step(&advice, [self.commands.line("configs", &arguments)])
+    }
+
+    /// The bytes that a rebalance would move out of a directory, if it would move any.
+    fn freed_by_rebalance(&self, path: &str) -> Option<i64> {
+        let brokers = &self.facts.rebalance.as_ref()?.brokers;
+        let own = brokers.iter().find(|broker| broker.broker_id == self.id.get())?;
+        let used = &own.directories.iter().find(|directory| directory.path == path)?.used_bytes;
+        Some(used.first()? - used.last()?).filter(|freed| *freed > 0)
     }
 
     fn slow(&self, path: &str) -> Finding {

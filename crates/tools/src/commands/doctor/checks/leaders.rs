@@ -22,12 +22,22 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let Some(finding) = problem.map(|problem| Check::LeaderSkew.warning(problem)) else {
         return Vec::new();
     };
-    vec![if skew(facts, |partition| partition.replicas.first().copied()).is_some() {
-        finding.step("rebalance the replica assignment", [commands.line("rebalance", "")])
-    } else {
+    if !are_skewed(facts) {
         let arguments = "--election-type preferred --all-topic-partitions";
-        finding.step("elect the preferred leaders", [commands.line("leader-election", arguments)])
-    }]
+        return vec![
+            finding
+                .step("elect the preferred leaders", [commands.line("leader-election", arguments)]),
+        ];
+    }
+    // Racks, pinned topics or full disks may allow no better assignment.
+    let helps = facts.rebalance.as_ref().is_none_or(|plan| plan.move_count > 0);
+    let advice = "rebalance the replica assignment";
+    Vec::from_iter(helps.then(|| finding.step(advice, [commands.line("rebalance", "")])))
+}
+
+/// Whether the preferred leaders are spread unevenly.
+pub fn are_skewed(facts: &Facts) -> bool {
+    skew(facts, |partition| partition.replicas.first().copied()).is_some()
 }
 
 fn skew(facts: &Facts, leader_of: fn(&Partition) -> Option<BrokerId>) -> Option<String> {

@@ -1,88 +1,78 @@
-//! Partitions whose replicas can be lost together, though the cluster has safer places.
+//! Partitions that one failed disk or rack would hurt.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::BrokerId;
-use serde_json::json;
+use millrace_command_support::explanation::quoted;
+use millrace_model::{BrokerId, set_of};
 
 use crate::commands::doctor::facts::Facts;
-use crate::commands::doctor::finding::{Check, Finding};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 
 /// The replication factor that is advised.
 const SAFE_REPLICAS: usize = 3;
 
-/// Takes a partition's replicas and the brokers that could take one. Returns safer replicas if the
-/// present ones are at risk.
-type Remedy = fn(&Facts, &[BrokerId], Vec<BrokerId>) -> Option<Vec<BrokerId>>;
+/// The most topics that one advised command names.
+const MAX_ADVISED_TOPICS: usize = 100;
 
-const RISKS: [(Check, &str, &str, Remedy); 2] = [
-    (Check::SingleReplica, "only one replica", "a failed disk loses the records", add_replicas),
-    (
-        Check::SingleRack,
-        "all replicas in one rack",
-        "a failure of that rack takes all replicas offline",
-        leave_rack,
-    ),
-];
-
-/// Checks the partitions that can be moved.
+/// Checks the partitions that are not moving.
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let open = facts.open_brokers();
-    let findings = RISKS.iter().filter_map(|(check, risk, effect, remedy)| {
-        let mut topics = BTreeSet::new();
-        let mut plan = Vec::new();
-        for (name, partition) in &facts.partitions {
-            let mut spare = open.clone();
-            spare.retain(|id| !partition.replicas.contains(id));
-            if spare.is_empty() || partition.leader.is_none() || facts.adding(name).is_some() {
-                continue;
-            }
-            let turn = plan.len() % spare.len();
-            spare.rotate_left(turn);
-            if let Some(replicas) = remedy(facts, &partition.replicas, spare) {
-                let replicas = Vec::from_iter(replicas.into_iter().map(BrokerId::get));
-                plan.push(json!({"topic": name.0, "partition": name.1, "replicas": replicas}));
-                topics.insert(&name.0);
-            }
-        }
-        let arguments = "--execute --additional --reassignment-json-file";
-        let moves = commands.with_plan("reassign-partitions", arguments, &plan);
-        let finding =
-            check.warning(format!("partitions of {} have {risk}", named("topic", topics)));
-        let advice =
-            "add replicas on other brokers; add --throttle BYTES if the partitions are large";
-        (!plan.is_empty()).then(|| finding.effect(effect).step(advice, moves))
+    Vec::from_iter(single_replicas(facts, commands).into_iter().chain(racks(facts, commands)))
+}
+
+/// The topics with a partition that has a leader, does not move, and that `is_at_risk` accepts.
+fn topics_where<'a>(
+    facts: &'a Facts,
+    is_at_risk: &dyn Fn(&str, &[BrokerId]) -> bool,
+) -> BTreeSet<&'a String> {
+    let at_risk = facts.partitions.iter().filter(|(name, partition)| {
+        partition.leader.is_some()
+            && facts.adding(name).is_none()
+            && is_at_risk(&name.0, &partition.replicas)
     });
-    findings.collect()
+    set_of(at_risk.map(|(name, _)| &name.0))
 }
 
-fn add_replicas(
-    facts: &Facts,
-    now: &[BrokerId],
-    mut spare: Vec<BrokerId>,
-) -> Option<Vec<BrokerId>> {
-    let mut replicas = (now.len() == 1).then(|| now.to_vec())?;
-    while replicas.len() < SAFE_REPLICAS && !spare.is_empty() {
-        let is_apart = |id: &BrokerId| {
-            replicas.iter().all(|replica| rack(facts, *replica) != rack(facts, *id))
-        };
-        let place = spare.iter().position(is_apart).unwrap_or(0);
-        replicas.push(spare.remove(place));
+fn single_replicas(facts: &Facts, commands: &Commands) -> Option<Finding> {
+    let open = facts.open_brokers();
+    let topics = topics_where(facts, &|_, replicas| {
+        replicas.len() == 1 && open.iter().any(|id| *id != replicas[0])
+    });
+    let patterns = topics.iter().take(MAX_ADVISED_TOPICS).map(|topic| topic.replace('.', "\\."));
+    let pattern = patterns.reduce(|all, one| format!("{all}|{one}"))?;
+    let factor = open.len().clamp(2, SAFE_REPLICAS);
+    let arguments = format!("--alter --topic {} --replication-factor {factor}", quoted(&pattern));
+    let problem = format!("partitions of {} have only one replica", named("topic", topics));
+    let finding = Check::SingleReplica.warning(problem).effect("a failed disk loses the records");
+    Some(finding.step("add replicas on other brokers", [commands.line("topics", &arguments)]))
+}
+
+/// The topics with a partition that refuses writes after the failure of one rack, but not after that of one broker.
+pub fn at_risk_by_rack(facts: &Facts) -> BTreeSet<&String> {
+    let rack = |id: &BrokerId| facts.brokers.get(id)?.rack.as_deref();
+    if set_of(facts.brokers.keys().filter_map(rack)).len() < 2 {
+        return BTreeSet::new();
     }
-    Some(replicas)
+    topics_where(facts, &|topic, replicas| {
+        let mut in_rack: BTreeMap<&str, usize> = BTreeMap::new();
+        replicas.iter().filter_map(rack).for_each(|rack| *in_rack.entry(rack).or_default() += 1);
+        let largest = in_rack.into_values().max().unwrap_or(0);
+        let needed = facts.min_insync(topic).unwrap_or(1);
+        replicas.len() > needed && replicas.len() - largest < needed
+    })
 }
 
-fn leave_rack(facts: &Facts, now: &[BrokerId], spare: Vec<BrokerId>) -> Option<Vec<BrokerId>> {
-    let (last, kept) = now.split_last().filter(|(_, kept)| !kept.is_empty())?;
-    let shared = rack(facts, *last)
-        .filter(|last_rack| kept.iter().all(|id| rack(facts, *id) == Some(last_rack)))?;
-    let apart = spare
-        .into_iter()
-        .find(|id| rack(facts, *id).is_some_and(|other_rack| other_rack != shared))?;
-    Some([kept, &[apart]].concat())
-}
-
-fn rack(facts: &Facts, id: BrokerId) -> Option<&str> {
-    facts.brokers.get(&id)?.rack.as_deref()
+fn racks(facts: &Facts, commands: &Commands) -> Option<Finding> {
+    let topics = Some(at_risk_by_rack(facts)).filter(|topics| !topics.is_empty())?;
+    let problem = format!("partitions of {} depend on one rack", named("topic", topics));
+    let can_spread = facts.rebalance.as_ref().is_some_and(|plan| plan.widened > 0);
+    let severity = if can_spread { Severity::Warning } else { Severity::Note };
+    let finding = Check::SingleRack
+        .found(severity, problem)
+        .effect("a failure of that rack leaves fewer replicas than min.insync.replicas, and stops the writes");
+    Some(if can_spread {
+        finding.step("spread the replicas over the racks", [commands.line("rebalance", "")])
+    } else {
+        finding.step("a rebalance cannot spread the replicas now; they need running brokers with free space in more racks", [])
+    })
 }

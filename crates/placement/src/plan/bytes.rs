@@ -1,0 +1,122 @@
+//! Fills the brokers' disks to an even share. A large replica is exchanged for a small one, so that the numbers of
+//! replicas stay even.
+
+use std::collections::BTreeSet;
+
+use millrace_model::set_of;
+
+use super::board::{Board, Node};
+
+/// Two brokers are even if they differ by less than this share of the mean. Sizes change all the time.
+const TOLERANCE_PERCENT: u64 = 10;
+
+/// Two brokers that differ by less than this are even, however small the mean is.
+const MIN_TOLERANCE_BYTES: u64 = 1 << 20;
+
+/// An exchange is worth its copies if the two sizes differ by this share of the larger.
+const MIN_GAIN_PERCENT: u64 = 10;
+
+/// How many replicas are tried in exchange for one. Trying all would take quadratic time.
+const MAX_TRIED_RETURNS: usize = 64;
+
+/// Compares brokers with unequal disks: a weight is the bytes that a broker of the mean capacity has at the same share.
+#[derive(Clone, Copy)]
+struct Scale {
+    mean_capacity: u64,
+    mean_bytes: u64,
+    tolerance: u64,
+}
+
+impl Scale {
+    fn weight(self, node: &Node<'_>) -> u64 {
+        let scaled = u128::from(node.load.bytes) * u128::from(self.mean_capacity);
+        (scaled / u128::from(node.capacity())) as u64
+    }
+
+    /// Twice the bytes that must go from `heavy` to `light` to make their shares equal.
+    fn gap(heavy: &Node<'_>, light: &Node<'_>) -> u64 {
+        let more = u128::from(heavy.load.bytes) * u128::from(light.capacity());
+        let less = u128::from(light.load.bytes) * u128::from(heavy.capacity());
+        (2 * more.saturating_sub(less)
+            / (u128::from(heavy.capacity()) + u128::from(light.capacity()))) as u64
+    }
+}
+
+/// Returns whether a replica moved.
+pub(super) fn even(board: &mut Board<'_>) -> bool {
+    let mean = |of: fn(&Node<'_>) -> u64| {
+        let sum: u128 = board.open.iter().map(|node| u128::from(of(&board.nodes[*node]))).sum();
+        (sum / board.open.len().max(1) as u128) as u64
+    };
+    let mean_bytes = mean(|node| node.load.bytes);
+    let tolerance = (mean_bytes / 100 * TOLERANCE_PERCENT).max(MIN_TOLERANCE_BYTES);
+    let scale = Scale { mean_capacity: mean(|node| node.capacity()), mean_bytes, tolerance };
+    let targets = board.targets.clone();
+    board.level(&targets, &|node| scale.weight(node), tolerance, &mut |board, heavy, light| {
+        exchange(board, heavy, light, scale)
+    })
+}
+
+/// Exchanges replicas of two brokers until they are even, or one has reached the mean: a third broker would have to
+/// make up for more.
+fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, scale: Scale) -> bool {
+    let weights = |board: &Board<'_>| [heavy, light].map(|node| scale.weight(&board.nodes[node]));
+    let sides = weights(board).map(|weight| weight.cmp(&scale.mean_bytes));
+    let mut returns = movable(board, light, heavy);
+    let mut has_moved = false;
+    for (size, row) in movable(board, heavy, light).into_iter().rev() {
+        let now @ [more, less] = weights(board);
+        if more <= less + scale.tolerance || now.map(|one| one.cmp(&scale.mean_bytes)) != sides {
+            break;
+        }
+        let gap = Scale::gap(&board.nodes[heavy], &board.nodes[light]);
+        let replicas = board.nodes[heavy].load.replicas;
+        // Even if the heavy broker becomes the lighter one, the gap is still halved.
+        let least_return = size.saturating_sub(gap / 4 * 3);
+        let spares_topic = |row, from, to| board.of_topic(row, from) > board.of_topic(row, to);
+        let may_go_alone = least_return == 0
+            && replicas > board.nodes[light].load.replicas
+            && spares_topic(row, heavy, light);
+        let topic = board.rows[row].topic;
+        let mut tried = returns.range((least_return, 0)..).take(MAX_TRIED_RETURNS).copied();
+        let returned = tried.find(|(_, other)| {
+            (topic.is_some() && board.rows[*other].topic == topic)
+                || (spares_topic(row, heavy, light) && spares_topic(*other, light, heavy))
+        });
+        let returned = returned.filter(|_| !may_go_alone);
+        let gain = size.saturating_sub(returned.map_or(0, |(size, _)| size));
+        // Beside one huge partition, no number of small exchanges would close the gap.
+        let is_worth_it = gain >= size / 100 * MIN_GAIN_PERCENT && gain > gap / (2 * replicas);
+        if !is_worth_it || !(may_go_alone || returned.is_some()) {
+            continue;
+        }
+        if swap(board, row, returned.map(|(_, row)| row), heavy, light) {
+            returned.inspect(|entry| _ = returns.remove(entry));
+            has_moved = true;
+        }
+    }
+    has_moved
+}
+
+/// Moves `row` to the light broker and `returned` to the heavy one, if both have room.
+fn swap(
+    board: &mut Board<'_>,
+    row: usize,
+    returned: Option<usize>,
+    heavy: usize,
+    light: usize,
+) -> bool {
+    let Some(disk) = board.disk_for_balance(row, light) else { return false };
+    if let Some(returned) = returned {
+        let Some(disk) = board.disk_for_balance(returned, heavy) else { return false };
+        board.shift(returned, light, heavy, disk);
+    }
+    board.shift(row, heavy, light, disk);
+    true
+}
+
+/// The partitions that may go from one broker to the other, as size and row, the smallest first.
+fn movable(board: &Board<'_>, from: usize, to: usize) -> BTreeSet<(u64, usize)> {
+    let rows = board.nodes[from].rows.iter().filter(|row| board.may_shift(**row, from, to));
+    set_of(rows.map(|row| (board.rows[*row].found.bytes, *row)))
+}

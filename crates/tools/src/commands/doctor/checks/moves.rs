@@ -1,0 +1,46 @@
+//! The cluster's jobs, and its balancer.
+
+use millrace_command_support::moves::jobs;
+use millrace_protocol::messages::describe_moves_response::DescribedJob;
+use millrace_protocol::moves::state;
+
+use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::Commands;
+
+/// For this long, a job that the controller has stopped is reported, unless another job has followed.
+const STOPPED_SHOWN_MS: i64 = 24 * 3_600_000;
+
+/// Tells what moves and why, or why nothing moves.
+pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let Some(status) = &facts.jobs else { return Vec::new() };
+    let mut findings =
+        Vec::from_iter(status.jobs.last().and_then(|job| of_job(facts, job, commands)));
+    if status.is_paused && status.balancer_mode == "on" {
+        let finding = Check::Balancer.warning("the balancer is paused".to_owned()).effect(
+            "the cluster does not replace a lost broker, fill a new one, or relieve a full disk",
+        );
+        findings.push(finding.step("let the balancer resume", [commands.line("moves resume", "")]));
+    } else if !status.balancer_note.is_empty() {
+        findings.push(Check::Balancer.found(Severity::Note, status.balancer_note.clone()));
+    }
+    findings
+}
+
+fn of_job(facts: &Facts, job: &DescribedJob, commands: &Commands) -> Option<Finding> {
+    let is_recent = facts.now.get() - job.ended_time_ms < STOPPED_SHOWN_MS;
+    if job.state != state::RUNNING && !(job.state == state::STOPPED && is_recent) {
+        return None;
+    }
+    let watch = [commands.line("moves status", "")];
+    Some(if job.reason.is_empty() {
+        Check::Job.found(Severity::Note, jobs::summary(job)).step("watch the progress", watch)
+    } else {
+        let advice = match (job.state, job.is_automatic) {
+            (state::RUNNING, _) => "remove the cause, and the job continues",
+            (_, true) => "remove the cause, and the balancer tries again",
+            (_, false) => "remove the cause, and run the command again",
+        };
+        Check::Job.warning(jobs::summary(job)).effect(&job.reason).step(advice, watch)
+    })
+}
