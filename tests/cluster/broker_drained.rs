@@ -149,3 +149,31 @@ fn fail(cluster: &Cluster, line: &str, expected: &str) {
     let said = cluster.tool_output(line).expect_err(line);
     assert!(said.contains(expected), "{line}: {said}");
 }
+
+#[test]
+fn a_drain_that_needs_two_runs_is_undone_as_a_whole_with_its_former_cordon() {
+    let folder = tempfile::tempdir().unwrap();
+    let failing = folder.path().join("failing");
+    let mut options = Options::three().controllers(1);
+    options.more_data = [(3, vec![failing.clone()])].into();
+    let mut cluster = Cluster::start(&options);
+    let cordon = format!("cordoned.log.dirs={}", failing.display());
+    succeed(&cluster, &format!("configs --alter --broker 3 --add-config {cordon}"));
+    succeed(&cluster, "topics --create --topic alone --replica-assignment 3");
+    succeed(&cluster, "topics --create --topic pair --replica-assignment 1:3,3:2");
+    cluster.wait_in_sync("pair", MINUTE);
+    cluster.wait_in_sync("alone", MINUTE);
+    succeed(&cluster, "broker drain 3 --yes --stop-timeout 0");
+    succeed(&cluster, "broker drain 3 --yes --undo");
+    wait::until("the former cordon", MINUTE, || {
+        let settings = succeed(&cluster, "configs --describe --broker 3");
+        if settings.contains(&cordon) { Ok(()) } else { Err(settings) }
+    });
+
+    cluster.stop(3);
+    fail(&cluster, "broker drain 3 --yes", "alone-0 has no leader to copy from");
+    cluster.restart(3);
+    cluster.wait_in_sync("alone", MINUTE);
+    succeed(&cluster, "broker drain 3 --yes --stop-timeout 0");
+    assert_eq!(documents(&cluster, "broker drain 3 --yes --undo")[1]["changed"], 3);
+}

@@ -8,7 +8,7 @@ use millrace_placement::Move;
 /// The running job, without its moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Job {
-    /// Chosen by whoever starts the job, so that a repeated request starts no second one.
+    /// Chosen by the command or the balancer, so that a repeated request starts no second one.
     pub id: Uuid,
     /// What the job is for, such as `drain of broker 4`.
     pub title: String,

@@ -209,7 +209,7 @@ proptest! {
             prop_assert_eq!(first.narrowed, 0);
             let second = plan(&after(&before, &first), &goal);
             prop_assert_eq!(&second.moves, &[], "{:?}", goal);
-            let loads = |plan: &Plan, of: fn(&BrokerOutcome) -> Load| Vec::from_iter(plan.brokers.iter().map(of));
+            let loads = |plan: &Plan, measure: fn(&BrokerOutcome) -> Load| Vec::from_iter(plan.brokers.iter().map(measure));
             prop_assert_eq!(loads(&first, |one| one.after), loads(&second, |one| one.before));
         }
     }
@@ -258,7 +258,7 @@ proptest! {
             prop_assert!(BTreeSet::from_iter(usable(&brokers)).len() < brokers.len());
             return Ok(());
         }
-        let held = |of: fn(&BrokerOutcome) -> u64| plan.brokers[..count as usize].iter().map(of).sum::<u64>();
+        let held = |measure: fn(&BrokerOutcome) -> u64| plan.brokers[..count as usize].iter().map(measure).sum::<u64>();
         prop_assert_eq!((copies(&plan), held(|one| one.after.replicas)), (held(|one| one.before.replicas), 0));
         for planned @ Move { from, to, .. } in &plan.moves {
             let best = racks(&before, &staying(from)) + planned.added().count();
@@ -418,9 +418,7 @@ fn a_hundred_thousand_partitions_are_spread_over_thirty_brokers() {
         let size = |at: i32| (at as u64 / 10 * 7919 % 100).pow(3) / 100;
         let partition = |at| (vec![at % 24, (at + 1) % 24, (at + 5) % 24], size(at));
         let before = layout_with(&racks, &[], per_topic, (0..100_000).map(partition));
-        let began = std::time::Instant::now(); // TIMING
         let plan = plan(&before, &Goal::Rebalance);
-        eprintln!("{per_topic} {:?} {}", began.elapsed(), copies(&plan)); // TIMING
         assert_eq!(load_range(&plan, |load| load.replicas), 0);
         assert!(load_range(&plan, |load| load.leaders) <= 1);
         let mean = plan.brokers.iter().map(|broker| broker.after.bytes).sum::<u64>() / 30;

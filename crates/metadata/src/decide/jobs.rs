@@ -31,7 +31,7 @@ pub struct NewJob {
     pub pace: Pace,
     /// The moves, of distinct partitions.
     pub moves: Vec<Arc<Move>>,
-    /// The new brokers that get their share by this job.
+    /// The new brokers that have their share, and are no longer awaited.
     pub newcomers: Vec<BrokerId>,
 }
 

@@ -46,11 +46,11 @@ impl Balancer {
         keep_times(&mut self.down_since, down_brokers(image), now);
         keep_times(&mut self.new_since, awaiting.map(|broker| broker.id).collect(), now);
         let mut triggers = Triggers::default();
+        if Planted::BalancerImpatient.is_here() {
+            self.down_since.keys().for_each(|id| triggers.due.push(Goal::Drain(vec![*id])));
+        }
         if let Some((id, since)) = self.down_since.first_key_value() {
-            match lost_wait
-                .checked_sub(now - *since)
-                .filter(|_| !Planted::BalancerImpatient.is_here())
-            {
+            match lost_wait.checked_sub(now - *since) {
                 None => triggers.due.push(Goal::Drain(vec![*id])),
                 Some(left) => {
                     triggers.note =
@@ -60,9 +60,16 @@ impl Balancer {
         }
         triggers.due.extend(can_relieve(image).then_some(Goal::Relieve));
         // Brokers that are added together are filled together, or the first would get more than its share.
-        if let Some(since) = self.new_since.values().max().filter(|_| self.down_since.is_empty()) {
+        if let Some(since) = self.new_since.values().max() {
             let newcomers = Vec::from_iter(self.new_since.keys().copied());
             match new_wait.checked_sub(now - *since) {
+                _ if !self.down_since.is_empty() => {
+                    let note = format!(
+                        "the filling of the new {} waits until no broker with replicas is down",
+                        brokers(&newcomers)
+                    );
+                    triggers.note.get_or_insert(note);
+                }
                 None => triggers.due.push(Goal::Fill(newcomers)),
                 Some(left) => {
                     triggers.note =
@@ -81,12 +88,15 @@ impl Balancer {
 
 /// Why the balancer must not begin a move now.
 pub(super) fn interruption(image: &Image) -> Option<String> {
-    let down = down_brokers(image);
+    let mut down = down_brokers(image);
+    if Planted::BalancerIgnoresOutage.is_here() {
+        down.clear();
+    }
     let why = if !image.is_release_0_6_finalized() {
         "the upgrade is not finalized".to_owned()
     } else if image.balancer().is_paused {
         "it is paused".to_owned()
-    } else if down.len() > 1 && !Planted::BalancerIgnoresOutage.is_here() {
+    } else if down.len() > 1 {
         format!("{} are down, and it acts only while at most one is", brokers(&down))
     } else {
         format!(

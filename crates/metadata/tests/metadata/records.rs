@@ -56,7 +56,7 @@ fn what_is_from_the_future_is_named() {
     check_refused(
         &[0x12, 0x03, 0x08, 0xe7, 0x24],
         "metadata record type 4711 (version 0) is not known to this build, which knows types 1 to \
-         38",
+         43",
     );
     check_refused(
         &[0x12, 0x04, 0x08, 0x01, 0x10, 0x09],

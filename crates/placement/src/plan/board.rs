@@ -80,7 +80,7 @@ pub(super) struct Disk<'a> {
     /// The bytes in use at the end of the plan.
     pub used: u64,
     /// The bytes in use that belong to no replica. It is negative if a replica is smaller than its partition.
-    foreign: i64,
+    foreign: i128,
     replica_bytes: u64,
     replicas: usize,
 }
@@ -117,7 +117,7 @@ impl<'a> Board<'a> {
         }
         for disk in board.nodes.iter_mut().flat_map(|node| &mut node.disks) {
             disk.used = disk.found.space.used();
-            disk.foreign = disk.used.cast_signed() - disk.replica_bytes.cast_signed();
+            disk.foreign = i128::from(disk.used) - i128::from(disk.replica_bytes);
         }
         board
     }
@@ -187,7 +187,8 @@ impl<'a> Board<'a> {
         let bytes = self.rows[row].found.bytes;
         let first = self.first_disk(row, node);
         let fitting = self.nodes[node].disks.iter().enumerate().filter(|(_, disk)| {
-            !disk.found.is_closed && disk.used + bytes <= self.bytes_under(disk, ceiling)
+            !disk.found.is_closed
+                && disk.used.saturating_add(bytes) <= self.bytes_under(disk, ceiling)
         });
         // A replica that returns to its first disk needs no copy.
         let best = fitting.min_by_key(|(place, disk)| {
@@ -301,7 +302,8 @@ impl<'a> Board<'a> {
         if let Some(disk) = disk.map(|disk| &mut node.disks[disk]) {
             disk.replicas = change(disk.replicas as u64, 1) as usize;
             disk.replica_bytes = change(disk.replica_bytes, row.found.bytes);
-            disk.used = disk.replica_bytes.saturating_add_signed(disk.foreign);
+            disk.used =
+                (i128::from(disk.replica_bytes) + disk.foreign).clamp(0, u64::MAX.into()) as u64;
         }
     }
 
@@ -372,6 +374,7 @@ impl<'a> Node<'a> {
 impl Disk<'_> {
     /// The percentage of the disk that is in use with `bytes` more.
     pub fn percent_with(&self, bytes: u64) -> u64 {
-        (u128::from(self.used + bytes) * 100 / u128::from(self.found.space.total.max(1))) as u64
+        (u128::from(self.used.saturating_add(bytes)) * 100
+            / u128::from(self.found.space.total.max(1))) as u64
     }
 }

@@ -44,8 +44,9 @@ impl Scale {
 
 /// Returns whether a replica moved.
 pub(super) fn even(board: &mut Board<'_>) -> bool {
-    let mean = |of: fn(&Node<'_>) -> u64| {
-        let sum: u128 = board.open.iter().map(|node| u128::from(of(&board.nodes[*node]))).sum();
+    let mean = |measure: fn(&Node<'_>) -> u64| {
+        let sum: u128 =
+            board.open.iter().map(|node| u128::from(measure(&board.nodes[*node]))).sum();
         (sum / board.open.len().max(1) as u128) as u64
     };
     let mean_bytes = mean(|node| node.load.bytes);

@@ -34,7 +34,9 @@ pub(super) fn even_topics(board: &mut Board<'_>, may_change: &dyn Fn(usize) -> b
 fn possible_leaders(board: &Board<'_>) -> Vec<usize> {
     let has_space = |node: &usize| {
         let disks = &board.nodes[*node].disks;
-        disks.iter().any(|disk| disk.used + disk.found.space.reserve < disk.found.space.total)
+        disks
+            .iter()
+            .any(|disk| disk.used.saturating_add(disk.found.space.reserve) < disk.found.space.total)
     };
     board.open.iter().copied().filter(has_space).collect()
 }

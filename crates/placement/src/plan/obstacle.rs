@@ -41,7 +41,10 @@ impl Obstacle {
     pub fn explain(&self, name: &str) -> String {
         match *self {
             Obstacle::NoLeader(_) => {
-                format!("{name} has no leader to copy from; start a broker that has its records")
+                format!(
+                    "{name} has no leader to copy from; start a broker that has its records. If those \
+                     brokers are lost for good, follow `millrace doctor`, or delete the topic"
+                )
             }
             Obstacle::Offline(_, broker) => format!(
                 "{name} needs broker {broker}, which is down or has a failed disk; bring that \

@@ -14,7 +14,7 @@ use millrace_model::space::Size;
 use millrace_placement::{Goal, Move};
 use tokio::time::Instant;
 
-use super::planning;
+use super::{marks, planning};
 
 /// The time limit of one decision about a job.
 pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,10 +102,19 @@ async fn act(node: &Arc<Node>, goal: Goal, title: String, only_advises: bool) ->
     let moves = plan.moves.len();
     let bytes = Size(plan.moves.iter().map(Move::copied_bytes).sum());
     let newcomers = match goal {
-        Goal::Fill(newcomers) if moves <= MAX_JOB_MOVES => newcomers,
+        // A broker has its share once the plan is empty, so a filling that was interrupted goes on.
+        Goal::Fill(newcomers) if moves == 0 => newcomers,
         _ => Vec::new(),
     };
     if moves == 0 && newcomers.is_empty() {
+        // A directory keeps its mark until the broker has removed the replicas that have left it.
+        let limit = u128::from(marks::limit_percent(node));
+        let mut directories = plan.brokers.iter().flat_map(|broker| &broker.directories);
+        let is_any_full = directories
+            .any(|one| u128::from(one.used_before) * 100 > u128::from(one.total) * limit);
+        if !is_any_full && plan.obstacles.is_empty() {
+            return None;
+        }
         let why = planning::explain(&image, plan.obstacles.iter());
         let why =
             why.unwrap_or_else(|| "no other disk has room for a replica that may move".to_owned());

@@ -88,16 +88,18 @@ async fn describe(node: &Node, state: DirectoryState, counts_deleted: bool) -> D
     let store = &node.broker().store;
     let measuring = async {
         let deleted_bytes = if counts_deleted { store.deleted_bytes(state.id).await } else { 0 };
-        Some((store.space(state.id).await.ok()?.free_bytes, deleted_bytes))
+        Some((store.space(state.id).await.ok()?, deleted_bytes))
     };
     let limit = if counts_deleted { 10 * MEASURE_TIMEOUT } else { MEASURE_TIMEOUT };
     let measured = timeout(limit, measuring).await.ok().flatten();
-    let (free_bytes, deleted_bytes) = measured.unwrap_or((state.space.free, 0));
+    let last =
+        millrace_host::disk::Space { free_bytes: state.space.free, total_bytes: state.space.total };
+    let (space, deleted_bytes) = measured.unwrap_or((last, 0));
     Directory {
         id: encode_id(state.id.0),
         path: state.path.display().to_string(),
-        total_bytes: state.space.total,
-        free_bytes,
+        total_bytes: space.total_bytes,
+        free_bytes: space.free_bytes,
         reserve_bytes: state.space.reserve,
         deleted_bytes,
     }

@@ -35,9 +35,10 @@ pub(crate) fn update(
     let limit = limit_percent(node);
     let image = node.image();
     let dynamic = image.config(&Resource::broker(node.id), broker::CORDONED_LOG_DIRS.name);
-    // The controller sees a dynamic `*` by itself, and so sees its removal at once too.
-    let list = if image.is_cordoned_whole(node.id) { "" } else { dynamic.unwrap_or(from_file) };
-    let cordoned = Vec::from_iter(list.split(',').map(str::trim));
+    // The controller sees a dynamic `*` by itself, and so sees its removal at once too. The earlier marks stay
+    // meanwhile, so that the rollback of a drain avoids those directories.
+    let is_whole = image.is_cordoned_whole(node.id);
+    let paths = Vec::from_iter(dynamic.unwrap_or(from_file).split(',').map(str::trim));
     let store = &node.broker().store;
     let directories = store.directories();
     let those = |is_marked: &dyn Fn(&DirectoryState) -> bool| {
@@ -49,9 +50,11 @@ pub(crate) fn update(
             let percent = limit - u8::from(before.above_limit.contains(&state.id));
             state.space.used() > state.space.share(percent)
         }),
-        cordoned: those(&|state| {
-            cordoned.iter().any(|path| *path == "*" || Path::new(path) == state.path)
-        }),
+        cordoned: if is_whole {
+            before.cordoned.clone()
+        } else {
+            those(&|state| paths.iter().any(|path| *path == "*" || Path::new(path) == state.path))
+        },
     };
     store.mark_directories(&marks.cordoned, &marks.above_limit);
     session.report_directory_marks(&marks);

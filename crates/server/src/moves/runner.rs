@@ -106,6 +106,12 @@ impl Watch {
         if let Some(job) = job {
             let now = node.host.clock.now();
             survey.step.gives_up = self.reason_to_give_up(node, &survey, now);
+            let config = node.config();
+            let mode: &str = config.settings.get(broker::MILLRACE_BALANCER_MODE);
+            if job.is_automatic && mode != "on" {
+                survey.step.gives_up = Some(format!("millrace.balancer.mode is {mode}"));
+                survey.relocations.clear();
+            }
             *node.moves.progress.lock() = self.progress(job, &survey, now);
         }
         let asked = survey.relocations.iter().map(|wanted| reports::relocate(node, *wanted));

@@ -226,7 +226,8 @@ impl Store {
         if to.directory.is_cordoned.load(Ordering::Relaxed) {
             return Err(MoveRefusal::Cordoned);
         }
-        if bytes > room {
+        // A directory that has not been measured yet is checked before the first piece is copied.
+        if bytes > room && space::last_measured(&to.directory).total > 0 {
             return Err(MoveRefusal::NoSpace { bytes, room });
         }
         let future = to.directory.retired_path(&log.name(), FUTURE_DIRECTORY);

@@ -12,11 +12,11 @@ use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, NewTopic};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
-use millrace_command_support::java;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
 use millrace_command_support::properties::warn_of_options;
 use millrace_command_support::topic_filter::TopicFilter;
+use millrace_command_support::{dialect, java};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use serde_json::json;
 
@@ -181,10 +181,12 @@ fn check_required(args: &TopicsArgs) -> Result<(), Failure> {
 fn check_conflicts(args: &TopicsArgs, action: &str) -> Result<(), Failure> {
     let filter = args.only.partition_filter();
     let is_assigned = args.replica_assignment.is_some();
+    // Kafka's tool cannot change the replication factor.
+    let with_factor: &[&str] = if dialect::is_stock() { &["create"] } else { &["create", "alter"] };
     let actions_of_options: [(&str, bool, &[&str]); _] = [
         ("config", !args.config.is_empty(), &["create"]),
         ("partitions", args.partitions.is_some(), &["create", "alter"]),
-        ("replication-factor", args.replication_factor.is_some(), &["create", "alter"]),
+        ("replication-factor", args.replication_factor.is_some(), with_factor),
         ("throttle", args.pace.throttle.is_some(), &["alter"]),
         ("batch", args.pace.batch.is_some(), &["alter"]),
         ("replica-assignment", is_assigned, &["create", "alter"]),

@@ -290,19 +290,27 @@ impl PartitionTarget<'_> {
             }
         };
         context.node.metrics.batches_appended(replica.traffic(), size, records);
-        let resent =
-            resent.filter(|resent| appended.duplicate && resent.first_offset() == appended.first);
-        let outcome = match acks {
-            // Another connection brought these sequences after the look-up. The retry is compared.
-            _ if appended.duplicate && resent.is_none() => {
-                AppendOutcome::NotDurable(appended, ErrorCode::RequestTimedOut)
-            }
-            Acks::None => AppendOutcome::Appended(appended),
-            Acks::Leader | Acks::All => {
-                AppendOutcome::AwaitingAcks(appended, replica, epoch, resent)
-            }
-        };
-        Ok((SendOutcome::Appended, outcome))
+        Ok((SendOutcome::Appended, outcome_of(appended, acks, replica, epoch, resent)))
+    }
+}
+
+/// What the response to a batch in the log waits for. `resent` is the batch with the same sequences that the log had before.
+fn outcome_of(
+    appended: Appended,
+    acks: Acks,
+    replica: Arc<Replica>,
+    epoch: LeaderEpoch,
+    resent: Option<Box<Resent>>,
+) -> AppendOutcome {
+    let resent =
+        resent.filter(|resent| appended.duplicate && resent.first_offset() == appended.first);
+    match acks {
+        // Another connection brought these sequences after the look-up. The retry is compared.
+        _ if appended.duplicate && resent.is_none() => {
+            AppendOutcome::NotDurable(appended, ErrorCode::RequestTimedOut)
+        }
+        Acks::None => AppendOutcome::Appended(appended),
+        Acks::Leader | Acks::All => AppendOutcome::AwaitingAcks(appended, replica, epoch, resent),
     }
 }
 

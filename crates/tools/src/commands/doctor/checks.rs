@@ -78,6 +78,7 @@ pub fn needs_plan(facts: &Facts) -> bool {
 /// The findings of all checks, worst first.
 pub fn all(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut findings = Vec::from_iter(CHECKS.iter().flat_map(|check| check(facts, commands)));
+    moves::add_balancer_note(facts, &mut findings);
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }

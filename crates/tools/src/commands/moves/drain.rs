@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use millrace_client::ClientError;
+use millrace_client::admin::configs::ConfigKind;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::moves::survey;
 use millrace_model::{BrokerId, ErrorCode};
@@ -15,6 +16,11 @@ use super::run::{MoveArgs, Run};
 use super::{brokers, hosted, job};
 use crate::admin::join;
 use crate::commands::reassign_partitions::plan::numbers;
+
+const CORDONED: &str = "cordoned.log.dirs";
+
+/// The `ConfigSource` of a dynamic setting of one broker.
+const OWN_SOURCE: i8 = 2;
 
 /// How often the command looks whether a broker has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -73,7 +79,7 @@ async fn drain(mut ids: Vec<i32>, stop_timeout: u64, options: MoveArgs) -> Resul
     if !run.propose(&plan, Some(&format!("Drain broker {}?", join(&ids, " and "))))? {
         return Ok(());
     }
-    cordon(&run, &ids, Some("*")).await?;
+    cordon(&mut run, &ids).await?;
     // Topics may have been created between the plan and the cordon.
     let plan =
         if plan.moves.is_empty() { job::describe(&run.cluster, &request).await? } else { plan };
@@ -109,7 +115,9 @@ async fn undo(run: &mut Run, ids: &[BrokerId]) -> Result<(), Failure> {
         );
     }
     if run.propose(&plan, Some("Undo the drain?"))? {
-        cordon(run, ids, None).await?;
+        for id in ids {
+            set_cordon(run, *id, run.file.notes.cordons.get(&id.get()).map(String::as_str)).await?;
+        }
         run.carry_out(&request, plan).await?;
         run.finish()?;
         run.print_result(&[]);
@@ -122,14 +130,31 @@ fn ignore_gone(error: ClientError) -> Result<(), ClientError> {
     if error.code() == Some(ErrorCode::BrokerIdNotRegistered) { Ok(()) } else { Err(error) }
 }
 
-async fn cordon(run: &Run, ids: &[BrokerId], directories: Option<&str>) -> Result<(), ClientError> {
+/// Cordons the brokers as a whole. The state file keeps a cordon of single directories for `--undo`, if the broker
+/// runs and so can tell it.
+async fn cordon(run: &mut Run, ids: &[BrokerId]) -> Result<(), Failure> {
+    let running = run.cluster.retry("the brokers", || run.cluster.node_ids()).await?;
     for id in ids {
-        run.cluster
-            .alter_broker(*id, &[("cordoned.log.dirs", directories)])
-            .await
-            .or_else(ignore_gone)?;
+        if running.contains(id)
+            && let Ok(entries) =
+                run.cluster.describe_configs(ConfigKind::Broker, &id.to_string()).await
+            && let Some(entry) = entries.into_iter().find(|entry| entry.name == CORDONED)
+            && let Some(paths) =
+                entry.value.filter(|paths| paths != "*" && entry.config_source == OWN_SOURCE)
+        {
+            run.file.notes.cordons.insert(id.get(), paths);
+            run.file.save()?;
+        }
+        set_cordon(run, *id, Some("*")).await?;
+        run.args.output.line(format!(
+            "Broker {id} is cordoned until it is unregistered, or you run the command with --undo."
+        ));
     }
     Ok(())
+}
+
+async fn set_cordon(run: &Run, id: BrokerId, value: Option<&str>) -> Result<(), ClientError> {
+    run.cluster.alter_broker(id, &[(CORDONED, value)]).await.or_else(ignore_gone)
 }
 
 /// Unregisters each of the empty brokers once it has stopped: a broker that runs would register again.

@@ -39,8 +39,15 @@ pub struct Pace {
 pub async fn describe(
     cluster: &ClusterClient,
     request: &DescribeMovesRequest,
-) -> Result<DescribeMovesResponse, ClientError> {
-    cluster.retry("the controller", || cluster.describe_moves(request)).await
+) -> Result<DescribeMovesResponse, Failure> {
+    match cluster.retry("the controller", || cluster.describe_moves(request)).await {
+        // These are sentences for the operator.
+        Err(ClientError::Broker {
+            code: ErrorCode::InvalidReplicaAssignment | ErrorCode::ReassignmentInProgress,
+            message: Some(why),
+        }) => Err(Failure::new(why)),
+        answer => Ok(answer?),
+    }
 }
 
 /// The running job, if it has the goal of the plan. An earlier command has started it.

@@ -50,7 +50,7 @@ impl Meter {
     }
 
     fn say(&self, line: &str) {
-        // The job goes on if nobody reads its progress.
+        // A closed pipe must not end the command with a panic.
         let _ = self.bar.suspend(|| writeln!(stderr(), "{line}"));
     }
 }

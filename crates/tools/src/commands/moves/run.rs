@@ -110,7 +110,8 @@ impl Run {
         loop {
             let id = self.cluster.host().random.uuid();
             if !plan.moves.is_empty() && !self.args.undo {
-                self.note_origins(&plan, id.to_string())?;
+                let is_last = request.goal == goal::REBALANCE && !job::is_partial(&plan);
+                self.note_origins(&plan, is_last.then(|| id.to_string()))?;
             }
             let stop = self.stop().clone();
             self.changed += job::run(&self.cluster, &plan, id, self.args.pace, &stop).await?;
@@ -125,16 +126,22 @@ impl Run {
         }
     }
 
-    /// Adds the former replicas of the plan to the state file. The file keeps earlier entries only if their job did not
-    /// come to its end, so that a rollback goes back to before the interrupted command.
-    fn note_origins(&mut self, plan: &DescribeMovesResponse, job: String) -> Result<(), Failure> {
+    /// Adds the former replicas of the plan to the state file. The entries of an unfinished command stay, so that a rollback
+    /// goes back to before that command. `last_job` is the id of the plan's job if the command ends with that job; the command
+    /// then counts as finished once the job is complete, even if its terminal was closed.
+    fn note_origins(
+        &mut self,
+        plan: &DescribeMovesResponse,
+        last_job: Option<String>,
+    ) -> Result<(), Failure> {
         let notes = &mut self.file.notes;
         let earlier = plan.jobs.iter().find(|known| known.job_id.to_string() == notes.job);
-        let was_interrupted = earlier.is_some_and(|earlier| earlier.state != state::COMPLETE);
-        if self.changed == 0 && (notes.finished || !was_interrupted) {
+        let has_ended =
+            !notes.job.is_empty() && earlier.is_none_or(|job| job.state == state::COMPLETE);
+        if notes.finished || has_ended {
             notes.partitions.clear();
         }
-        notes.job = job;
+        notes.job = last_job.unwrap_or_default();
         self.file.add(plan.moves.iter().map(|planned| Origin {
             topic: planned.topic.clone(),
             partition: planned.partition_index,

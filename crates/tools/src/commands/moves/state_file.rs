@@ -1,7 +1,7 @@
 //! The state file of a command: where partitions were before it moved them. The file is written before the moves begin.
 //! `kafka-reassign-partitions.sh` takes it as a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -29,9 +29,12 @@ pub struct Notes {
     pub finished: bool,
     /// Each partition that has moved, as it was before its first move.
     pub partitions: Vec<Origin>,
-    /// The id of the last job that the command has started.
+    /// The id of the job with which the command ends; empty if the command has more to do.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub job: String,
+    /// For each drained broker, the directories that were cordoned before the drain.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cordons: BTreeMap<i32, String>,
 }
 
 /// Where a partition was.
@@ -89,12 +92,12 @@ impl StateFile {
     /// Notes that the command came to its end. A command that moved nothing leaves no file.
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.notes.finished = true;
-        if self.notes.partitions.is_empty() { Ok(()) } else { self.save() }
+        if self.is_unused() { Ok(()) } else { self.save() }
     }
 
     /// Removes the file after the way back.
     pub fn remove(&self) -> Result<(), Failure> {
-        if self.notes.partitions.is_empty() { Ok(()) } else { Ok(fs::remove_file(&self.path)?) }
+        if self.is_unused() { Ok(()) } else { Ok(fs::remove_file(&self.path)?) }
     }
 
     /// Brings the file up to date in one step.
@@ -103,6 +106,10 @@ impl StateFile {
             let name = self.path.display();
             Failure::new(format!("Cannot write {name}: {error}; choose another --state-file."))
         })
+    }
+
+    fn is_unused(&self) -> bool {
+        self.notes.partitions.is_empty() && self.notes.cordons.is_empty()
     }
 
     fn write(&mut self) -> io::Result<()> {

@@ -49,12 +49,14 @@ pub async fn run(args: MovesArgs) -> Result<(), Failure> {
         Verb::Resume(options) => (Some(action::RESUME), options),
     };
     let cluster = bootstrap.cluster("moves")?;
-    if let Some(action) = action
-        && let Err(error) =
-            cluster.alter_moves(&AlterMovesRequest { action, ..Default::default() }).await
-        && error.code() != Some(ErrorCode::NoReassignmentInProgress)
-    {
-        return Err(error.into());
+    if let Some(action) = action {
+        match cluster.alter_moves(&AlterMovesRequest { action, ..Default::default() }).await {
+            Ok(_) if action == action::CANCEL => output.line("Cancelled the job."),
+            Err(error) if error.code() != Some(ErrorCode::NoReassignmentInProgress) => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
     }
     let status = job::describe(&cluster, &DescribeMovesRequest::default()).await?;
     output.print(text(&status), &jobs::document(&status));

@@ -10,6 +10,9 @@ use millrace_protocol::moves::goal;
 use crate::commands::moves::job::{self, Pace};
 use crate::commands::reassign_partitions::plan::plural;
 
+/// The lowest factor at which a partition keeps two copies of each write while one broker is down.
+const SAFE_FACTOR: i32 = 3;
+
 /// Gives all partitions of the topics `factor` replicas, and waits until the new replicas are in sync.
 pub async fn change(
     cluster: &ClusterClient,
@@ -37,6 +40,13 @@ pub async fn change(
         refuse_if(!plan.obstacle.is_empty(), format!("{}.", plan.obstacle))?;
         if plan.moves.is_empty() && job::already_running(&plan).is_none() {
             break;
+        }
+        if factor < SAFE_FACTOR && plan.moves.iter().any(|one| one.after.len() < one.before.len()) {
+            let risk = match factor {
+                1 => "a failed disk loses the records, whatever min.insync.replicas says",
+                _ => "each restart of a broker blocks writes unless min.insync.replicas is 1",
+            };
+            eprintln!("WARN: With a replication factor of {factor}, {risk}.");
         }
         changed += job::run(cluster, &plan, cluster.host().random.uuid(), pace, &stop).await?;
     }

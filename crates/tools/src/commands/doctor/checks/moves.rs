@@ -14,17 +14,35 @@ const STOPPED_SHOWN_MS: i64 = 24 * 3_600_000;
 /// Tells what moves and why, or why nothing moves.
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let Some(status) = &facts.jobs else { return Vec::new() };
-    let mut findings =
-        Vec::from_iter(status.jobs.last().and_then(|job| of_job(facts, job, commands)));
+    let last = status.jobs.last().filter(|job| !job.is_automatic || status.balancer_mode == "on");
+    let mut findings = Vec::from_iter(last.and_then(|job| of_job(facts, job, commands)));
     if status.is_paused && status.balancer_mode == "on" {
         let finding = Check::Balancer.warning("the balancer is paused".to_owned()).effect(
             "the cluster does not replace a lost broker, fill a new one, or relieve a full disk",
         );
         findings.push(finding.step("let the balancer resume", [commands.line("moves resume", "")]));
-    } else if !status.balancer_note.is_empty() {
-        findings.push(Check::Balancer.found(Severity::Note, status.balancer_note.clone()));
     }
     findings
+}
+
+/// Tells what the balancer waits for, or why it does nothing. That is a part of the finding about the broker or disk, if
+/// there is one.
+pub fn add_balancer_note(facts: &Facts, findings: &mut Vec<Finding>) {
+    let status =
+        facts.jobs.as_ref().filter(|status| !status.is_paused && !status.balancer_note.is_empty());
+    let Some(note) = status.map(|status| status.balancer_note.clone()) else { return };
+    let causes = [
+        Check::BrokerDown,
+        Check::BrokerCutOff,
+        Check::BrokerUnreachable,
+        Check::BrokerFlaps,
+        Check::BrokerHangs,
+        Check::DiskFull,
+    ];
+    match findings.iter_mut().find(|finding| causes.contains(&finding.check)) {
+        Some(cause) => cause.effects.push(note),
+        None => findings.push(Check::Balancer.found(Severity::Note, note)),
+    }
 }
 
 fn of_job(facts: &Facts, job: &DescribedJob, commands: &Commands) -> Option<Finding> {

@@ -47,7 +47,8 @@ fn single_replicas(facts: &Facts, commands: &Commands) -> Option<Finding> {
     Some(finding.step("add replicas on other brokers", [commands.line("topics", &arguments)]))
 }
 
-/// The topics with a partition that refuses writes after the failure of one rack, but not after that of one broker.
+/// The topics with a partition that the failure of one rack hurts more than that of one broker: it goes offline, or
+/// begins to refuse writes.
 pub fn at_risk_by_rack(facts: &Facts) -> BTreeSet<&String> {
     let rack = |id: &BrokerId| facts.brokers.get(id)?.rack.as_deref();
     if set_of(facts.brokers.keys().filter_map(rack)).len() < 2 {
@@ -58,7 +59,8 @@ pub fn at_risk_by_rack(facts: &Facts) -> BTreeSet<&String> {
         replicas.iter().filter_map(rack).for_each(|rack| *in_rack.entry(rack).or_default() += 1);
         let largest = in_rack.into_values().max().unwrap_or(0);
         let needed = facts.min_insync(topic).unwrap_or(1);
-        replicas.len() > needed && replicas.len() - largest < needed
+        let left = replicas.len() - largest;
+        (left == 0 && largest > 1) || (left < needed && needed < replicas.len())
     })
 }
 

@@ -335,10 +335,15 @@ fn advice_fits_the_cluster() {
     check("Warning min-insync-replicas", "--broker-defaults", |facts| {
         inherit(facts, keys::MIN_INSYNC, "3");
     });
-    check("Warning single-rack", "[1,3]", |facts| {
-        (1..=3).for_each(|id| broker(facts, id).rack = Some((id / 3).to_string()));
-        first(facts).replicas.pop();
-    });
+    // Two of the three replicas are in one rack. Only the planner knows whether another rack has room.
+    for (widened, found, advice) in
+        [(1, "Warning single-rack", "rebalance"), (0, "Note single-rack", "cannot spread")]
+    {
+        check(found, advice, |facts| {
+            (1..=3).for_each(|id| broker(facts, id).rack = Some((id / 3).to_string()));
+            facts.rebalance.get_or_insert_default().widened = widened;
+        });
+    }
     check("Warning upgrade", "older version runs on brokers 2, 3", |facts| {
         broker(facts, 1).features.insert("metadata.version".into(), 33);
     });
