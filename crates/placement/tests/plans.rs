@@ -1,4 +1,5 @@
 //! Properties of plans for any cluster, and the plans for some typical ones.
+#![allow(clippy::unwrap_used, reason = "a test may stop at once")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -51,7 +51,7 @@ pub(crate) enum ControllerEvent {
 /// A message of a broker's session, and where its answer goes.
 pub(crate) enum SessionRequest {
     Register(Box<Registration>, SessionAnswer<BrokerEpoch>),
-    Heartbeat(Heartbeat, SessionAnswer<HeartbeatReply>),
+    Heartbeat(Box<Heartbeat>, SessionAnswer<HeartbeatReply>),
 }
 
 type SessionAnswer<T> = oneshot::Sender<DecisionResult<Result<T, Refusal>>>;

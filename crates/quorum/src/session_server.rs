@@ -124,7 +124,7 @@ impl SessionStream {
             };
             interval = beat.interval;
             let (sender, answer) = oneshot::channel();
-            let event = ControllerEvent::Session(SessionRequest::Heartbeat(beat, sender));
+            let event = ControllerEvent::Session(SessionRequest::Heartbeat(Box::new(beat), sender));
             let (reply, version) = self.controller.ask(event, answer).await?;
             let Member { peers, images, .. } = &self.member;
             let second_clock =

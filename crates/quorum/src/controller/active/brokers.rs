@@ -29,7 +29,7 @@ impl ActiveController<'_> {
             let asks_for_change =
                 decide::note_heartbeat(&self.member.images.borrow(), &mut self.sessions, beat, now);
             if asks_for_change && !self.has_queued_heartbeat(beat.id) {
-                self.queue_heartbeat(beat.clone());
+                self.queue_heartbeat(Heartbeat::clone(beat));
             }
         }
         self.answer(request);

@@ -28,7 +28,7 @@ pub fn print(plan: &DescribeMovesResponse, output: Output) {
             change(broker.leaders.iter().map(i64::to_string)),
             change(broker.bytes.iter().map(|bytes| Size(bytes.unsigned_abs()).to_string())),
             change([0, 1].into_iter().map(|side| {
-                fullest(broker, side).map_or("-".to_owned(), |used| format!("{used}%"))
+                fullest(broker, side).map_or_else(|| "-".to_owned(), |used| format!("{used}%"))
             })),
         ]);
     }
