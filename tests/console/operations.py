@@ -5,8 +5,10 @@ from pathlib import Path
 from confluent_kafka import KafkaException, Producer
 from playwright.sync_api import Route, expect
 
+import processes
 from browser import Tab
 from cluster import MARKUP, PATIENCE_S, Cluster
+from single_broker import BINARY
 
 # For each setting, typed texts and what the field says about them.
 AMOUNTS = {
@@ -134,6 +136,33 @@ def moves_show_their_progress_and_are_cancelled(tab: Tab, cluster: Cluster) -> N
     cluster.prints(["topics", "--describe", "--topic", "archive"], "Replicas: 1", without="Replicas: 2")
     cluster.tool(*reassign, "--cancel")
     cluster.tool("topics", "--delete", "--topic", "archive")
+
+
+def a_job_outlives_its_command_and_is_cancelled(tab: Tab, cluster: Cluster) -> None:
+    cluster.create("history", assignment="1")
+    for _ in range(6):
+        cluster.write("history", os.urandom(900_000))
+    command = processes.begin([BINARY, "topics", "--bootstrap-server", cluster.address, "alter", "history",
+                               "--replication-factor", "2", "--throttle", "1K"])
+    cluster.prints(["reassign-partitions", "--list"], "history-0")
+    command.kill()
+    command.wait()
+    tab.revisit("moves", "reassignment of history to a replication factor of 2 has moved")
+    pictures(tab, "job")
+    tab.audit()
+    expect(tab.other(cluster.open_url + "#/moves").button("Cancel the job")).to_be_disabled()
+    tab.click("Cancel the job")
+    tab.confirm("Cancel the job", "Cancelled the reassignment of history")
+    tab.revisit("moves", "was cancelled after 0 of 1 partitions")
+    cluster.prints(["topics", "--describe", "--topic", "history"], "Replicas: 1\t")
+
+    server = ["--bootstrap-server", cluster.address]
+    processes.run([BINARY, "moves", "pause", *server])
+    tab.revisit("moves", "The balancer is paused")
+    tab.click("Resume the balancer")
+    tab.confirm("Resume", "The balancer is running again")
+    processes.until("the balancer runs", lambda: "paused" not in processes.run([BINARY, "moves", "status", *server]))
+    cluster.tool("topics", "--delete", "--topic", "history")
 
 
 def a_reassignment_is_previewed_and_started(tab: Tab, cluster: Cluster) -> None:
@@ -270,4 +299,5 @@ def settings_take_units_and_refuse_what_is_unclear(tab: Tab, cluster: Cluster) -
 
 CASES = [the_transaction_that_holds_consumers_back_is_named_and_aborted, moves_show_their_progress_and_are_cancelled,
          quotas_are_set_changed_and_removed, a_topic_is_emptied_of_what_the_preview_showed,
-         a_reassignment_is_previewed_and_started, settings_take_units_and_refuse_what_is_unclear]
+         a_job_outlives_its_command_and_is_cancelled, a_reassignment_is_previewed_and_started,
+         settings_take_units_and_refuse_what_is_unclear]
