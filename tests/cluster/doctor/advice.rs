@@ -19,8 +19,19 @@ fn the_advice_on_replicas_and_leaders_cures() {
     patient.restart_with(3, "offsets.topic.replication.factor", "3");
     patient.expect_health();
 
-    patient.create("pair", "2:1");
-    patient.cure("single-rack", "topic pair");
+    patient.create("near", "2:1");
+    let finding = patient.expect(2, &["single-rack"], "topic near");
+    let rebalance = finding["steps"][0]["commands"][0].as_str().expect("a command is text");
+    patient.run(&format!("{rebalance} --yes"));
+    patient.expect_health();
+    // Three replicas in two racks lose their writes with one rack, and only a third rack cures that.
+    patient.create("wide", "1:2:3");
+    patient.expect(0, &["single-rack"], "cannot spread");
+    patient.restart_with(2, "broker.rack", "c");
+    patient.expect_health();
+    patient.run("millrace topics $AT --delete --topic 'near|wide'");
+
+    patient.create("pair", "2:3");
     open_erasure(&mut patient);
     throttled_replica(&mut patient);
     lost_records(&mut patient);
