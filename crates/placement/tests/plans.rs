@@ -410,13 +410,16 @@ fn another_factor_keeps_the_leaders_and_spreads_over_the_racks() {
 
 #[test]
 fn a_hundred_thousand_partitions_are_spread_over_thirty_brokers() {
-    for (racks, per_topic) in [
-        ("abc".repeat(10), 10),
-        ("a".repeat(30), 1),
-        ("a".repeat(30), 1_000),
-        ("a".repeat(30), 100_000),
+    let by_topic: fn(i32) -> u64 = |at| (at as u64 / 10 * 7919 % 100).pow(3) / 100;
+    // Hot keys make single partitions of a topic large, and only an exchange within that topic evens those.
+    let by_key: fn(i32) -> u64 = |at| if at % 24 < 3 { 5_000 } else { 0 } + at as u64 * 7919 % 100;
+    for (racks, per_topic, size) in [
+        ("abc".repeat(10), 10, by_topic),
+        ("a".repeat(30), 10, by_key),
+        ("a".repeat(30), 1, by_topic),
+        ("a".repeat(30), 1_000, by_topic),
+        ("a".repeat(30), 100_000, by_topic),
     ] {
-        let size = |at: i32| (at as u64 / 10 * 7919 % 100).pow(3) / 100;
         let partition = |at| (vec![at % 24, (at + 1) % 24, (at + 5) % 24], size(at));
         let before = layout_with(&racks, &[], per_topic, (0..100_000).map(partition));
         let plan = plan(&before, &Goal::Rebalance);

@@ -51,6 +51,8 @@ pub(super) struct Board<'a> {
 /// A partition.
 pub(super) struct Row<'a> {
     pub found: &'a Partition,
+    /// The size from `found`. The rows are scattered, so each look at `found` would miss the processor's cache.
+    pub bytes: u64,
     /// `None` if the partition is the only one of its topic.
     pub topic: Option<u32>,
     /// The planned nodes, the leader first.
@@ -127,7 +129,8 @@ impl<'a> Board<'a> {
         let node = |id| self.node_of(id).expect("a layout has the brokers of all replicas");
         let replicas = Vec::from_iter(found.replicas.iter().map(|replica| node(replica.broker)));
         let is_whole = found.leader.is_some() && found.replicas.iter().all(|one| !one.is_offline);
-        self.rows.push(Row { found, topic, replicas, is_movable: is_whole && !found.is_pinned });
+        let is_movable = is_whole && !found.is_pinned;
+        self.rows.push(Row { found, bytes: found.bytes, topic, replicas, is_movable });
         if let Some(topic) = topic {
             self.topics[topic as usize].push(row);
         }
@@ -184,12 +187,10 @@ impl<'a> Board<'a> {
 
     /// The best disk of a node for a replica of the row, if one has room.
     pub fn disk_for(&self, row: usize, node: usize, ceiling: Ceiling) -> Option<usize> {
-        let bytes = self.rows[row].found.bytes;
+        let bytes = self.rows[row].bytes;
         let first = self.first_disk(row, node);
-        let fitting = self.nodes[node].disks.iter().enumerate().filter(|(_, disk)| {
-            !disk.found.is_closed
-                && disk.used.saturating_add(bytes) <= self.bytes_under(disk, ceiling)
-        });
+        let disks = self.nodes[node].disks.iter().enumerate();
+        let fitting = disks.filter(|(_, disk)| self.fits(bytes, disk, ceiling));
         // A replica that returns to its first disk needs no copy.
         let best = fitting.min_by_key(|(place, disk)| {
             (Some(*place) != first, disk.percent_with(bytes) / SIMILAR_POINTS, disk.replicas)
@@ -199,9 +200,21 @@ impl<'a> Board<'a> {
 
     /// Like [`Board::disk_for`], for a move that only serves the balance.
     pub fn disk_for_balance(&self, row: usize, node: usize) -> Option<usize> {
-        let disk = self.disk_for(row, node, Ceiling::Balance);
-        self.nodes[node].lacked_room.update(|before| before || disk.is_none());
-        disk
+        let has_room = self.has_room_for_balance(row, node);
+        has_room.then(|| self.disk_for(row, node, Ceiling::Balance)).flatten()
+    }
+
+    /// Whether [`Board::disk_for_balance`] finds a disk. This is much quicker than choosing the disk.
+    pub fn has_room_for_balance(&self, row: usize, node: usize) -> bool {
+        let Node { disks, lacked_room, .. } = &self.nodes[node];
+        let has_room =
+            disks.iter().any(|disk| self.fits(self.rows[row].bytes, disk, Ceiling::Balance));
+        lacked_room.update(|before| before || !has_room);
+        has_room
+    }
+
+    fn fits(&self, bytes: u64, disk: &Disk<'_>, ceiling: Ceiling) -> bool {
+        !disk.found.is_closed && disk.used.saturating_add(bytes) <= self.bytes_under(disk, ceiling)
     }
 
     /// What keeps a row from moving at all, if the replicas on `leaving` go.
@@ -298,10 +311,10 @@ impl<'a> Board<'a> {
         }
         node.load.replicas = change(node.load.replicas, 1);
         node.load.leaders = change(node.load.leaders, (place == 0).into());
-        node.load.bytes = change(node.load.bytes, row.found.bytes);
+        node.load.bytes = change(node.load.bytes, row.bytes);
         if let Some(disk) = disk.map(|disk| &mut node.disks[disk]) {
             disk.replicas = change(disk.replicas as u64, 1) as usize;
-            disk.replica_bytes = change(disk.replica_bytes, row.found.bytes);
+            disk.replica_bytes = change(disk.replica_bytes, row.bytes);
             disk.used =
                 (i128::from(disk.replica_bytes) + disk.foreign).clamp(0, u64::MAX.into()) as u64;
         }

@@ -16,9 +16,6 @@ const MIN_TOLERANCE_BYTES: u64 = 1 << 20;
 /// An exchange is worth its copies if the two sizes differ by this share of the larger.
 const MIN_GAIN_PERCENT: u64 = 10;
 
-/// How many replicas are tried in exchange for one. Trying all would take quadratic time.
-const MAX_TRIED_RETURNS: usize = 64;
-
 /// Compares brokers with unequal disks: a weight is the bytes that a broker of the mean capacity has at the same share.
 #[derive(Clone, Copy)]
 struct Scale {
@@ -63,9 +60,13 @@ pub(super) fn even(board: &mut Board<'_>) -> bool {
 fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, scale: Scale) -> bool {
     let weights = |board: &Board<'_>| [heavy, light].map(|node| scale.weight(&board.nodes[node]));
     let sides = weights(board).map(|weight| weight.cmp(&scale.mean_bytes));
-    let mut returns = movable(board, light, heavy);
+    let leaving = movable(board, heavy, light);
+    if leaving.is_empty() {
+        return false;
+    }
+    let mut returns = Returns::of(board, heavy, light);
     let mut has_moved = false;
-    for (size, row) in movable(board, heavy, light).into_iter().rev() {
+    for (size, row) in leaving.into_iter().rev() {
         let now @ [more, less] = weights(board);
         if more <= less + scale.tolerance || now.map(|one| one.cmp(&scale.mean_bytes)) != sides {
             break;
@@ -74,17 +75,11 @@ fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, scale: Scale) -> 
         let replicas = board.nodes[heavy].load.replicas;
         // Even if the heavy broker becomes the lighter one, the gap is still halved.
         let least_return = size.saturating_sub(gap / 4 * 3);
-        let spares_topic = |row, from, to| board.of_topic(row, from) > board.of_topic(row, to);
         let may_go_alone = least_return == 0
             && replicas > board.nodes[light].load.replicas
-            && spares_topic(row, heavy, light);
-        let topic = board.rows[row].topic;
-        let mut tried = returns.range((least_return, 0)..).take(MAX_TRIED_RETURNS).copied();
-        let returned = tried.find(|(_, other)| {
-            (topic.is_some() && board.rows[*other].topic == topic)
-                || (spares_topic(row, heavy, light) && spares_topic(*other, light, heavy))
-        });
-        let returned = returned.filter(|_| !may_go_alone);
+            && spares_topic(board, row, heavy, light);
+        let returned =
+            (!may_go_alone).then(|| returns.smallest(board, row, least_return)).flatten();
         let gain = size.saturating_sub(returned.map_or(0, |(size, _)| size));
         // Beside one huge partition, no number of small exchanges would close the gap.
         let is_worth_it = gain >= size / 100 * MIN_GAIN_PERCENT && gain > gap / (2 * replicas);
@@ -92,7 +87,7 @@ fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, scale: Scale) -> 
             continue;
         }
         if swap(board, row, returned.map(|(_, row)| row), heavy, light) {
-            returned.inspect(|entry| _ = returns.remove(entry));
+            returned.inspect(|entry| returns.remove(board, *entry));
             has_moved = true;
         }
     }
@@ -117,7 +112,57 @@ fn swap(
 }
 
 /// The partitions that may go from one broker to the other, as size and row, the smallest first.
-fn movable(board: &Board<'_>, from: usize, to: usize) -> BTreeSet<(u64, usize)> {
+fn movable(board: &Board<'_>, from: usize, to: usize) -> Vec<(u64, usize)> {
     let rows = board.nodes[from].rows.iter().filter(|row| board.may_shift(**row, from, to));
-    set_of(rows.map(|row| (board.rows[*row].found.bytes, *row)))
+    let mut sized = Vec::from_iter(rows.map(|row| (board.rows[*row].bytes, *row)));
+    sized.sort_unstable();
+    sized
+}
+
+/// Whether the row's topic is at least as even after the move as before.
+fn spares_topic(board: &Board<'_>, row: usize, from: usize, to: usize) -> bool {
+    board.of_topic(row, from) > board.of_topic(row, to)
+}
+
+/// The replicas that the light broker may give in return. An exchange must keep each topic even: either both replicas
+/// belong to one topic, or each of the two moves spares its topic.
+struct Returns {
+    heavy: usize,
+    light: usize,
+    /// The size and row of each replica whose move spared its topic when the exchanges began.
+    sparing: BTreeSet<(u64, usize)>,
+    /// The topic, size and row of each replica whose topic has several partitions.
+    by_topic: BTreeSet<(u32, u64, usize)>,
+}
+
+impl Returns {
+    fn of(board: &Board<'_>, heavy: usize, light: usize) -> Returns {
+        let all = movable(board, light, heavy);
+        let sparing = all.iter().filter(|(_, row)| spares_topic(board, *row, light, heavy));
+        let by_topic =
+            all.iter().filter_map(|&(size, row)| Some((board.rows[row].topic?, size, row)));
+        Returns { heavy, light, sparing: set_of(sparing.copied()), by_topic: set_of(by_topic) }
+    }
+
+    /// The size and row of the smallest return for `row` that has at least `least` bytes.
+    fn smallest(&mut self, board: &Board<'_>, row: usize, least: u64) -> Option<(u64, usize)> {
+        let of_topic = board.rows[row]
+            .topic
+            .and_then(|topic| self.by_topic.range((topic, least, 0)..(topic + 1, 0, 0)).next());
+        let of_topic = of_topic.map(|&(_, size, other)| (size, other));
+        while spares_topic(board, row, self.heavy, self.light)
+            && let Some(&entry @ (_, other)) = self.sparing.range((least, 0)..).next()
+        {
+            if spares_topic(board, other, self.light, self.heavy) {
+                return of_topic.into_iter().chain([entry]).min();
+            }
+            self.sparing.remove(&entry);
+        }
+        of_topic
+    }
+
+    fn remove(&mut self, board: &Board<'_>, entry @ (size, row): (u64, usize)) {
+        self.sparing.remove(&entry);
+        board.rows[row].topic.inspect(|topic| _ = self.by_topic.remove(&(*topic, size, row)));
+    }
 }

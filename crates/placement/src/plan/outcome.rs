@@ -125,7 +125,7 @@ fn move_of(board: &Board<'_>, index: usize, before: &[usize]) -> Move {
         from: before.iter().map(id).collect(),
         to: row.replicas.iter().map(id).collect(),
         directories: row.replicas.iter().filter_map(new_directory).collect(),
-        bytes: row.found.bytes,
+        bytes: row.bytes,
         is_urgent: before.iter().any(frees_full_disk),
     }
 }

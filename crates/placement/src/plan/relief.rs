@@ -29,7 +29,7 @@ fn relieve_disk(board: &mut Board<'_>, node: usize, disk: usize) -> bool {
     let wanted = space.share(board.limit_percent.saturating_sub(RELIEF_POINTS));
     let excess = |board: &Board<'_>| board.nodes[node].disks[disk].used.saturating_sub(wanted);
     let held = board.nodes[node].rows.iter().filter(|row| board.disk_of(**row, node) == Some(disk));
-    let sized = held.map(|row| (board.rows[*row].found.bytes, *row));
+    let sized = held.map(|row| (board.rows[*row].bytes, *row));
     let smallest = excess(board) / SMALLEST_DIVISOR;
     let mut untried = BTreeSet::from_iter(sized.filter(|(bytes, _)| *bytes > smallest));
     let mut has_moved = false;

@@ -14,7 +14,7 @@ pub(super) fn evacuate(board: &mut Board<'_>, leaving: &[BrokerId]) {
     let leaving = Vec::from_iter(leaving.iter().filter_map(|id| board.node_of(*id)));
     let is_held = |row: &usize| board.rows[*row].replicas.iter().any(|n| leaving.contains(n));
     let mut rows = Vec::from_iter((0..board.rows.len()).filter(is_held));
-    rows.sort_by_key(|row| Reverse(board.rows[*row].found.bytes));
+    rows.sort_by_key(|row| Reverse(board.rows[*row].bytes));
     for row in rows {
         let mut moved = board.rows[row].replicas.clone();
         moved.retain(|node| leaving.contains(node));
@@ -71,9 +71,10 @@ pub(super) fn even(board: &mut Board<'_>) -> bool {
         let allowed = held.filter(|row| {
             board.of_topic(*row, from) > board.of_topic(*row, to) && board.may_shift(*row, from, to)
         });
-        let fitting = allowed.filter_map(|row| Some((row, board.disk_for_balance(row, to)?)));
-        let sample = fitting.take(SAMPLE).inspect(|(row, _)| cursor = *row);
-        let best = sample.min_by_key(|(row, _)| board.rows[*row].found.bytes.abs_diff(ideal));
+        let fitting = allowed.filter(|row| board.has_room_for_balance(*row, to));
+        let sample = fitting.take(SAMPLE).inspect(|row| cursor = *row);
+        let best = sample.min_by_key(|row| board.rows[*row].bytes.abs_diff(ideal));
+        let best = best.and_then(|row| Some((row, board.disk_for_balance(row, to)?)));
         best.inspect(|(row, disk)| board.shift(*row, from, to, *disk)).is_some()
     })
 }
@@ -105,7 +106,7 @@ pub(super) fn best_target(
         // Among disks that are all nearly full, the emptiest one is best.
         let fullness = match ceiling {
             Ceiling::Balance => 0,
-            _ => board.nodes[to].disks[disk].percent_with(board.rows[row].found.bytes) + 1,
+            _ => board.nodes[to].disks[disk].percent_with(board.rows[row].bytes) + 1,
         };
         let spread = (board.of_topic(row, to), load.replicas, load.bytes);
         Some((board.neighbours(row, from, to), fullness, spread, to, disk))
