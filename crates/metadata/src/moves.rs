@@ -10,6 +10,7 @@ mod reports;
 mod room;
 mod step;
 
+pub(crate) use balancer::interruption;
 pub use balancer::{Balancer, Triggers, title_of};
 pub use layout::{layout, state_of};
 pub use reports::{BrokerReport, DirectoryReport, FutureReport, ReplicaReport, Reports};

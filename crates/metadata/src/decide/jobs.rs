@@ -13,6 +13,7 @@ use crate::broker::{Broker, Share};
 use crate::feature::{RELEASE_0_6, names};
 use crate::image::Image;
 use crate::job::{BalancerState, Job, JobOutcome, JobRecord, Pace};
+use crate::moves::interruption;
 use crate::record::Record;
 
 /// The title of an outcome that tells of stopped reassignments which belonged to no job.
@@ -164,7 +165,10 @@ pub fn take_step(image: &Image, step: &JobStep, id: Uuid, now: Timestamp) -> Dec
         draft.push_outcome(JobOutcome { job: manual, is_cancelled: false, ended_at: now });
     }
     draft.end_moves(&step.ended);
-    for planned in step.started.iter().filter_map(|id| image.job_move(*id)) {
+    // For example, a second broker may have failed since the step was made.
+    let must_wait =
+        image.job().is_some_and(|job| job.is_automatic) && interruption(image).is_some();
+    for planned in step.started.iter().filter(|_| !must_wait).filter_map(|id| image.job_move(*id)) {
         draft.start_move(planned);
     }
     if let Some(job) = draft.image.job().cloned() {
@@ -229,8 +233,7 @@ impl Draft {
             };
             if partition.target() != planned.from || !planned.directories.iter().all(is_own) {
                 let name = self.image.partition_name(planned.partition);
-                let why =
-                    format!("{name} has changed since the plan was made; run the command again.");
+                let why = format!("{name} has changed since the plan was made; make a new plan.");
                 return refuse(ErrorCode::InvalidReplicaAssignment, why);
             }
         }

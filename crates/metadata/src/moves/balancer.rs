@@ -87,7 +87,7 @@ impl Balancer {
 }
 
 /// Why the balancer must not begin a move now.
-pub(super) fn interruption(image: &Image) -> Option<String> {
+pub(crate) fn interruption(image: &Image) -> Option<String> {
     let mut down = down_brokers(image);
     if Planted::BalancerIgnoresOutage.is_here() {
         down.clear();

@@ -312,6 +312,20 @@ fn a_broker_is_replaced_after_an_hour_if_it_alone_is_down() {
 }
 
 #[test]
+fn a_step_of_the_balancer_starts_no_move_if_a_second_broker_has_failed_since_it_was_made() {
+    let mut image = with_topic(&start(), 2, "u", vec![partition(&[2, 4], &[2, 4])]);
+    let mut new = NewJob { is_automatic: true, ..job(1, "relief", &image, &[1, 3]) };
+    new.moves.truncate(3);
+    submit(&mut image, &new).unwrap();
+    let step = next_step(&image, &reports(&image, 900), &BTreeSet::new()).step;
+    for (down, started) in [(&[4][..], 3), (&[2, 4], 0)] {
+        let mut image = fenced(&image, down);
+        commit(&mut image, |image| take_step(image, &step, uuid(99), NOW));
+        assert_eq!(image.reassigning().count(), started);
+    }
+}
+
+#[test]
 fn a_rolling_restart_triggers_nothing_however_long_it_takes() {
     let mut balancer = Balancer::default();
     let turns = [&[1][..], &[], &[2], &[], &[1], &[2], &[]];
