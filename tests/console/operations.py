@@ -178,12 +178,17 @@ def a_reassignment_is_previewed_and_started(tab: Tab, cluster: Cluster) -> None:
     tab.audit()
     tab.fill({"Replication factor": "2"})
     tab.click("Preview")
-    expect(tab.dialog.locator("tbody tr")).to_have_text(["ledger-copy-012, 3", "ledger-copy-113, 2"])
+    rows = tab.dialog.locator("tbody tr")
+    expect(rows).to_have_text([re.compile(r"^ledger-copy-01\d, \d[1-9]\d* B$"), re.compile(r"^ledger-copy-11\d, \d0 B$")])
+    # Each broker leads one partition. Which one depends on the topics that the other cases have left.
+    targets = [text.replace(" ", "") for text in rows.locator("td:nth-child(3)").all_inner_texts()]
+    assert sorted(targets) == ["2,3", "3,2"], targets
     pictures(tab, "move-preview")
     with tab.page.expect_request("**/api/moves/start") as sent:
         tab.confirm("Start moving", "Started 2 moves")
-    tab.revisit("moves", "No replica is moving")
-    cluster.prints(["topics", "--describe", "--topic", "ledger-copy"], "Replicas: 2,3\t", "Replicas: 3,2\t")
+    tab.revisit("moves", "move of ledger-copy is complete")
+    cluster.prints(["topics", "--describe", "--topic", "ledger-copy"],
+                   *(f"Partition: {index}\tLeader: {target[0]}\tReplicas: {target}\t" for index, target in enumerate(targets)))
     assert tab.page.request.fetch(sent.value).status == 409, "the preview is out of date"
     expect(tab.other(cluster.open_url + "#/moves").button("Move a topic")).to_be_disabled()
     cluster.tool("topics", "--delete", "--topic", "ledger-copy")

@@ -125,6 +125,7 @@ impl From<&ClientError> for Error {
                 | ErrorCode::ResourceNotFound => Kind::NotFound,
                 ErrorCode::TopicAlreadyExists
                 | ErrorCode::NonEmptyGroup
+                | ErrorCode::ReassignmentInProgress
                 | ErrorCode::UnknownMemberId
                 | ErrorCode::RebalanceInProgress => Kind::Conflict,
                 ErrorCode::SecurityDisabled => Kind::NoAuthorizer,

@@ -238,7 +238,7 @@ declare namespace Api {
     jobs: Job[];
     balancer: { mode: string; paused: boolean; note: string | null };
   }
-  type PartialChange = "topics/empty" | "moves/start" | "moves/cancel-all";
+  type PartialChange = "topics/empty" | "moves/cancel-all";
   interface Outcome {
     done: number;
     failed: number;
@@ -368,6 +368,7 @@ declare namespace Api {
     partition: number;
     from: string;
     to: string;
+    bytes: Long;
   }
   interface MovePlan {
     items: PlannedMove[];

@@ -42,10 +42,7 @@ pub async fn handle(
     if image.job().is_some_and(|job| job.title == response.title) {
         return Ok(response);
     }
-    // The plan for some topics is also the preview of a reassignment by Kafka's API, which may run beside others.
-    if request.goal != goal::ASSIGN {
-        check_at_rest(&image)?;
-    }
+    check_at_rest(&image)?;
     // If the broker is only restarting, the plan would have to be taken back afterwards.
     if let Some(id) = image.hosts().find(|id| goal == Goal::Rebalance && !image.is_active(*id)) {
         let why = format!(

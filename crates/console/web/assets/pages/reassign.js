@@ -1,13 +1,12 @@
 // The start of a reassignment: choose brokers for a topic, see what moves, then start exactly that.
 
 import { get, post } from "../api.js";
-import { plural } from "../format.js";
+import { bytes, plural } from "../format.js";
 import { refusal } from "../session.js";
 import { openChange, openDialog } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { unless } from "../ui/feedback.js";
 import { check, field, fields, form, input, numberOf } from "../ui/form.js";
-import { failureList, requireAll } from "../ui/outcome.js";
 import { banner, button, row } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
@@ -60,11 +59,11 @@ function chooseBrokers(cluster) {
 
 /** @param {string} topic @param {Api.MovePlan} plan */
 function confirmMoves(topic, { items, has_fewer_replicas }) {
-  const failures = failureList();
   const moves = table("planned moves", items, [
     { title: "Partition", cell: ({ partition }) => `${topic}-${partition}` },
     { title: "From brokers", cell: ({ from }) => from },
     { title: "To brokers", cell: ({ to }) => to },
+    { title: "Size", style: "number", cell: (move) => bytes(move.bytes) },
   ]);
   openChange({
     title: `Move ${plural(items.length, "partition")} of ${topic}?`,
@@ -74,18 +73,14 @@ function confirmMoves(topic, { items, has_fewer_replicas }) {
           "bad",
           "The topic will have fewer replicas. Check that their number exceeds its min.insync.replicas.",
         ),
-      banner(
-        "info",
-        "The brokers copy at full speed. For a limit, use millrace reassign-partitions --throttle.",
-      ),
+      banner("info", "The cluster runs the moves as a job, with the default throttle."),
       h("div", "card", moves),
-      failures,
     ],
     verb: "Start moving",
     destructive: has_fewer_replicas,
     async apply() {
-      const outcome = await post("moves/start", { topic, items });
-      return requireAll(outcome, failures, `Started ${plural(outcome.done, "move")}.`);
+      await post("moves/start", { topic, items });
+      return `Started ${plural(items.length, "move")}.`;
     },
   });
 }
