@@ -1,15 +1,17 @@
-"""What a rebalance costs a librdkafka producer with a steady load. Needs confluent-kafka.
+"""What a rebalance costs a librdkafka producer with a steady load. Needs root, FUSE and confluent-kafka.
 
-    tests/run figures moves [--mebibytes 1024] [--partitions 12] [--rate 1000] [--rounds 3] [--throttle RATE]
+    tests/run figures moves [--mebibytes 1024] [--partitions 12] [--rate 1000] [--rounds 3] [--throttle RATE] [--local]
 
 Three brokers have a topic of this size with three replicas, and a fourth broker joins. Each round measures the producer at
 rest, and then while a job runs: a rebalance in odd rounds, and its rollback in even rounds. The producer writes records of
-1 KiB to the partitions that move. Without `--throttle`, the job has the default throttle.
+1 KiB to the partitions that move. Without `--throttle`, the job has the default throttle. Each broker has an emulated
+network disk. With `--local`, all brokers share the disk of the temporary folder.
 """
 import argparse, subprocess, tempfile, time
 from contextlib import ExitStack
 
 from confluent_kafka import Producer  # type: ignore[import-not-found]
+from harness import slow_disks
 from processes import DEADLINE, Failed, begin, end_all
 from scale_tools import WatchedCluster
 from sick_broker import Wait, percentile, write
@@ -28,8 +30,10 @@ def main() -> None:
     for option, default in {"mebibytes": 1024, "partitions": 12, "rate": 1000, "rounds": 3}.items():
         parser.add_argument(f"--{option}", type=int, default=default)
     parser.add_argument("--throttle")
+    parser.add_argument("--local", action="store_true")
     sizes = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        stack.enter_context(slow_disks.mounted([], 0 if sizes.local else 4))
         stack.callback(end_all)
         DEADLINE[0] = time.time() + 600 * sizes.rounds
         cluster = WatchedCluster(folder)

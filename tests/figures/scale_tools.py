@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from harness import slow_disks
 from harness.cluster import SYSTEMS, Node
 from processes import DEADLINE, begin, end_all, free_port, output_of, until, until_none
 from scale import Bench, ProbedCluster, lists_itself
@@ -47,6 +48,8 @@ class WatchedCluster(ProbedCluster):
         number, port = len(self.nodes) + 1, free_port()
         listener = f"PLAINTEXT://127.0.0.1:{port}"
         own = {"node.id": number, "process.roles": "broker", "listeners": listener, "advertised.listeners": listener}
+        if disks := slow_disks.MOUNTED:
+            own["log.dirs"] = tempfile.mkdtemp(dir=disks[number % len(disks)])
         broker = self.nodes[number] = Node("millrace", f"{self.folder}/{number}", self.common | own)
         broker.start()
         self.brokers.append(broker)

@@ -16,8 +16,12 @@ use crate::options::{ThrottleRates, ThrottledTraffic};
 /// An unused limit saves up at most the bytes of this much time.
 const BURST: Duration = Duration::from_millis(250);
 
+/// The same for a limit of a job. A copy pauses while its target's disk is busy, and what the limit had saved up
+/// meanwhile would delay the producers a second time.
+const JOB_BURST: Duration = Duration::from_millis(50);
+
 /// Throttled traffic waits until it may send the bytes of this much time, to save wake-ups.
-const QUANTUM: Duration = Duration::from_millis(50);
+const QUANTUM: Duration = Duration::from_millis(25);
 
 /// A batch is sent whole, however small the limit. The wait that follows is at most this long: ten
 /// of the one-second windows over which Kafka averages.
@@ -37,6 +41,12 @@ enum Limit {
     Follower(BrokerId),
     JobLeading,
     JobFollower(BrokerId),
+}
+
+impl Limit {
+    fn is_of_job(self) -> bool {
+        matches!(self, Limit::JobLeading | Limit::JobFollower(_))
+    }
 }
 
 impl AppliedLimits {
@@ -97,9 +107,10 @@ impl Throttle {
         let mut old = std::mem::take(&mut limits.buckets);
         for (limit, rate) in wanted {
             let kept = old.remove(&limit).filter(|bucket| bucket.bytes_per_second() == rate);
+            let burst = if limit.is_of_job() { JOB_BURST } else { BURST };
             limits
                 .buckets
-                .insert(limit, kept.unwrap_or_else(|| TokenBucket::new(rate, BURST, now)));
+                .insert(limit, kept.unwrap_or_else(|| TokenBucket::new(rate, burst, now)));
         }
         limits.rates = rates;
         true
@@ -122,7 +133,7 @@ impl Throttle {
     pub(crate) fn spend(&self, limited: AppliedLimits, bytes: u64, covered: u64, now: Instant) {
         let Limits { rates, buckets } = &mut *self.0.lock();
         for limit in limited.0.into_iter().flatten() {
-            let is_spared = rates.job_spares_writes && limit >= Limit::JobLeading;
+            let is_spared = rates.job_spares_writes && limit.is_of_job();
             if let Some(bucket) = buckets.get_mut(&limit) {
                 bucket.spend(if is_spared { bytes - covered } else { bytes }, now);
                 bucket.limit_debt(LONGEST_DEBT);
@@ -248,6 +259,9 @@ mod tests {
         let (throttle, now) = throttle(Some(1_000_000), None);
         let later = now + Duration::from_secs(3600);
         assert_eq!(throttle.room(limited(true, true), later), Ok(250_000));
+        throttle.set(ThrottleRates { job_leading: Some(1_000_000), ..Default::default() }, now);
+        let moved = ThrottledTraffic { moved: vec![FOLLOWER], ..ThrottledTraffic::default() };
+        assert_eq!(throttle.room(AppliedLimits::of(&moved, FOLLOWER).unwrap(), later), Ok(50_000));
     }
 
     #[test]
