@@ -415,7 +415,7 @@ impl Cluster {
         nodes.len() == self.brokers.len()
             && nodes.iter().all(registered)
             && image.job().is_none()
-            && nodes.iter().all(|(_, node)| node.quorum.is_complete())
+            && nodes.iter().take(BROKERS).all(|(_, node)| node.quorum.is_complete())
             && self.every_partition(&image, |partition| {
                 partition.leader.is_some()
                     && partition.isr.len() == partition.replicas.len()

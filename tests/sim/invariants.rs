@@ -1,6 +1,7 @@
 //! What must hold, one file each: some all the time, some in the end.
 
 mod aborted_is_never_seen;
+mod balancer_waits;
 pub mod durable_survives;
 mod groups_keep_their_place;
 mod history_is_sound;
@@ -188,6 +189,9 @@ pub fn all(plan: Plan) -> Vec<(&'static str, Box<dyn Invariant>)> {
         ("images agree", Box::<images_agree::Check>::default()),
         ("everything stays within its limits", Box::new(stays_within_limits::Check)),
     ];
+    if plan.has(Feature::Balancer) {
+        all.push(("the balancer waits", Box::<balancer_waits::Check>::default()));
+    }
     if plan.has(Feature::Queues) {
         all.push(("queues keep their word", Box::new(queues_keep_their_word::Check)));
     }

@@ -30,6 +30,7 @@ mod trace;
 mod workload;
 mod wrong_node;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
 use millrace_model::Situation;
@@ -87,9 +88,11 @@ fn one_seed(request: Request) -> ExitCode {
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || match run::run(&request) {
-            Ok(figures) => Ok((figures, Situation::reached())),
-            Err(why) => Err((why, trace::last_lines())),
+        .spawn(move || match catch_unwind(AssertUnwindSafe(|| run::run(&request))) {
+            Ok(Ok(figures)) => Ok((figures, Situation::reached())),
+            Ok(Err(why)) => Err((why, trace::last_lines())),
+            // The messages of panics belong to this thread.
+            Err(_) => Err((trace::take_panics().join("\n"), trace::last_lines())),
         })
         .expect("the system grants a thread");
     match running.join() {

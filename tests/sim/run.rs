@@ -32,7 +32,7 @@ use crate::invariants::{self, Invariant, View};
 use crate::plan::{Feature, Kind, Plan};
 use crate::trace::event;
 use crate::workload::tiers::TierClient;
-use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
+use crate::workload::{self, Client, GROUPS, Stage, TOPICS, jobs};
 use crate::{clones, planted, rot, schemas, seal, trace, wrong_node};
 
 /// What the command line asks of one run.
@@ -135,6 +135,7 @@ struct Run {
     looked_at_files: Duration,
     search: erasure::Search,
     freshness: BTreeMap<i32, tiers::Freshness>,
+    jobs: jobs::Outcomes,
 }
 
 /// How long faults strike in a run.
@@ -187,7 +188,10 @@ pub fn run(request: &Request) -> Result<Figures, String> {
 /// A run in which faults come and go under a steady load.
 fn run_with_weather(request: &Request) -> Result<Figures, String> {
     let plan = request.plan;
-    let size = Size { brokers: BROKERS, clients: if plan.kind.is_lean() { 1 } else { 2 } };
+    // The clients of erasure know only the first three brokers.
+    let has_new_broker = plan.has(Feature::Balancer) && plan.kind != Kind::Erasure;
+    let brokers = BROKERS + usize::from(has_new_broker);
+    let size = Size { brokers, clients: if plan.kind.is_lean() { 1 } else { 2 } };
     let mut run = Run {
         cluster: Cluster::new(plan, size),
         book: SharedBook::default(),
@@ -197,6 +201,7 @@ fn run_with_weather(request: &Request) -> Result<Figures, String> {
         looked_at_files: Duration::ZERO,
         search: erasure::Search::default(),
         freshness: BTreeMap::new(),
+        jobs: jobs::Outcomes::default(),
     };
     run.invariants.extend(invariants::of_tiers(&run.cluster));
     let most_faults =
@@ -243,8 +248,8 @@ fn run_with_weather(request: &Request) -> Result<Figures, String> {
         dormancy,
         segments: run.cluster.network.delivered_segments(),
         files: match &run.cluster.tiers {
-            Some(tiers) => tiers.ledger().to_string(),
-            None => book.ledger.lock().to_string(),
+            Some(tiers) => format!("{}{}", tiers.ledger(), run.jobs),
+            None => format!("{}{}", book.ledger.lock(), run.jobs),
         },
     })
 }
@@ -254,7 +259,11 @@ impl Run {
     fn form(&mut self, plan: Plan) -> Result<(), String> {
         for place in 0..self.cluster.brokers.len() {
             let id = self.cluster.brokers[place].id;
-            self.cluster.start(id);
+            if id == jobs::NEW_BROKER {
+                self.cluster.broker(id).restart_at = Some(jobs::NEW_BROKER_DELAY);
+            } else {
+                self.cluster.start(id);
+            }
         }
         let client = self.client();
         let book = self.book.clone();
@@ -393,6 +402,7 @@ impl Run {
         findings.extend(self.cluster.tiers.iter().flat_map(|tiers| tiers.take_findings()));
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
+        self.jobs.note(&view);
         transactions::note_leaders(&view, &mut self.book.open().transactions);
         workload::queues::note_epochs(&view, &mut self.book.open().queues);
         for (name, invariant) in &mut self.invariants {

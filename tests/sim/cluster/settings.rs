@@ -90,7 +90,7 @@ impl Cluster {
         let tiers = self.tiers.as_ref().map_or("", |tiers| &tiers.plan.properties);
         let dormancy = dormancy::properties(self.plan, id);
         let parallel = parallel_properties(self.plan, id) + &journal_properties(self.plan, id);
-        let balancer = if self.plan.has(Feature::Balancer) { jobs::PROPERTIES } else { "" };
+        let balancer = self.plan.has(Feature::Balancer).then(jobs::properties).unwrap_or_default();
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();

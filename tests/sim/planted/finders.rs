@@ -27,6 +27,8 @@ pub enum Place {
     Ordinary,
     /// Seeds in which replicas become dormant within milliseconds.
     Dormant,
+    /// Lean seeds with the balancer.
+    Balancer,
     /// Lean seeds with churn.
     Churn,
     /// Lean seeds with churn and encryption.
@@ -60,6 +62,7 @@ impl Place {
             Place::Drill(_) => (Recipe::basic(Kind::Ordinary), 4),
             Place::Ordinary => (Recipe::basic(Kind::Ordinary), 400),
             Place::Dormant => (Recipe::basic(Kind::Ordinary).with(&[Feature::Dormancy]), 40),
+            Place::Balancer => (Recipe::basic(Kind::Transactions).with(&[Feature::Balancer]), 100),
             Place::Churn => (Recipe::basic(Kind::Churn), 600),
             Place::Encrypted => (Recipe::any(Kind::Churn).with(&[Feature::Encryption]), 120),
             Place::Tiers => (Recipe::any(Kind::Tiers), 200),
@@ -87,8 +90,8 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Mirrors, Misconfigured, Ordinary,
-        Scenario, Schemas, Snapshots, Tiers, Transactions, WrongNode,
+        Balancer, Churn, Clones, Dormant, Drill, Encrypted, Erasure, Mirrors, Misconfigured,
+        Ordinary, Scenario, Schemas, Snapshots, Tiers, Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
     use Planted::*;
@@ -117,6 +120,11 @@ pub fn of(bug: Planted) -> Finder {
         WorkOnControlThread => Case(Drill("--slow-metadata"), "waited 120s for brokers"),
         FreshBeforeReconciled => Case(Drill("--slow-reconciler"), "the replaced leader"),
 
+        // The balancer.
+        BalancerImpatient => Case(Balancer, "the balancer waits"),
+        // With two of four brokers down, the planner seldom finds a move.
+        BalancerIgnoresOutage => UnitTest("metadata/tests/metadata/jobs.rs"),
+
         // The files of logs.
         NamedBeforeRename => Case(Churn, DAMAGE),
         // `cargo test` finds these three in `storage/tests/planted_bugs.rs`.
@@ -130,7 +138,6 @@ pub fn of(bug: Planted) -> Finder {
         | ReplayIgnoresKey
         | ReplayNotSynced
         | ErasureKeepsJournal => UnitTest("storage/tests/journal.rs"),
-        BalancerImpatient | BalancerIgnoresOutage => UnitTest("metadata/tests/metadata/jobs.rs"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),
 
         // Tiers and erasure.
