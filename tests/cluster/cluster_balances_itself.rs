@@ -53,6 +53,17 @@ fn replicas_on(cluster: &Cluster, topic: &str, broker: i32) -> usize {
     partitions.iter().filter(|partition| partition.replicas.contains(&broker)).count()
 }
 
+/// Waits until a broker has only the folders of its replicas of `archive`.
+fn wait_for_removals(cluster: &Cluster, broker: i32) {
+    let replicas = replicas_on(cluster, "archive", broker);
+    wait::until("the folders of moved replicas to be removed", MINUTE, || {
+        let entries = std::fs::read_dir(cluster.node(broker).data()).unwrap().flatten();
+        let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let folders = Vec::from_iter(names.filter(|name| name.starts_with("archive-")));
+        if folders.len() == replicas { Ok(()) } else { Err(format!("{folders:?}")) }
+    });
+}
+
 #[test]
 fn cluster_balances_itself() {
     let disks = [400, 200, 400, 400, 300].map(|mebibytes| SmallDisk::of_kilobytes(mebibytes << 10));
@@ -78,6 +89,8 @@ fn cluster_balances_itself() {
     assert_eq!(replicas_on(&run.cluster, "archive", 5), 4);
     assert!(replicas_on(&run.cluster, TOPIC, 5) >= 3);
 
+    // The replicas that broker 2 has given away would otherwise free enough space without a job.
+    wait_for_removals(&run.cluster, 2);
     fill_to(&disks[1], 88);
     wait_for_job(&run.cluster, "relief of full disks", "complete");
     wait::until("the disk to be relieved", MINUTE, || match used_percent(&disks[1]) {
