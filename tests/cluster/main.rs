@@ -36,6 +36,7 @@ mod follower_disk_wiped;
 mod follower_killed_while_acks_all;
 mod follower_misses_several_epochs;
 mod idle_replicas_stay_dormant;
+mod jobs_meet_other_changes;
 mod key_erased;
 mod lag_of_a_group_away_from_its_coordinator;
 mod last_replica_standing;

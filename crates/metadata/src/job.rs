@@ -16,7 +16,7 @@ pub struct Job {
     pub is_automatic: bool,
     /// How fast the job runs.
     pub pace: Pace,
-    /// The number of moves that the job began with.
+    /// The number of moves that the job began with, less those whose partitions were deleted.
     pub moves: u32,
     /// The bytes that those moves copy, by the sizes at that time.
     pub bytes: u64,

@@ -46,7 +46,9 @@ impl Draft {
         if additional > MAX_PARTITIONS_AT_ONCE {
             return Err(too_many_partitions());
         }
-        let factor = self.image.partitions_of(topic.id).next().map_or(1, |(_, p)| p.replicas.len());
+        // While a partition moves, it lists both its former and its new replicas.
+        let first = self.image.partitions_of(topic.id).next();
+        let factor = first.map_or(1, |(_, partition)| partition.target().len());
         let assignments = match &asked.assignments {
             Some(assignments) => {
                 for (index, replicas) in (topic.partitions..).zip(assignments) {

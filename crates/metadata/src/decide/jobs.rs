@@ -301,6 +301,11 @@ impl Draft {
         if let (Some(job), unelected @ 1..) = (self.image.job(), misled(&self.image).len() as u32) {
             self.push_job(Job { unelected: job.unelected + unelected, ..Job::clone(job) });
         }
+        // The job has not changed a partition that was deleted.
+        let deleted = ended.iter().filter(|id| self.image.partition(**id).is_none()).count();
+        if let (Some(job), deleted @ 1..) = (self.image.job(), deleted as u32) {
+            self.push_job(Job { moves: job.moves.saturating_sub(deleted), ..Job::clone(job) });
+        }
         for some in ended.chunks(MOVES_PER_RECORD) {
             self.push(Record::Job(JobRecord::MovesEnded(some.to_vec())));
         }

@@ -162,16 +162,18 @@ pub fn check_fit(image: &Image, reports: &Reports, asked: &[Reassignment]) -> Re
         if own.iter().all(|room| room.is_closed) {
             own.iter_mut().for_each(|room| room.is_closed = false);
         }
-        let room: u64 =
-            own.iter().filter(|room| !room.is_closed).map(Room::left).fold(0, u64::saturating_add);
+        let open = || own.iter().filter(|room| !room.is_closed).map(Room::left);
+        let room = open().fold(0, u64::saturating_add);
+        let largest_room = open().max().unwrap_or(0);
         sizes.sort_unstable_by_key(|size| Reverse(*size));
         if sizes.iter().any(|size| rooms.reserve(broker, None, *size).is_err()) {
             let why = format!(
                 "The reassignment does not fit on broker {broker}: it copies {} there, the largest \
-                 replica has {}, and the broker's disks have room for {}.",
+                 replica has {}, and the broker's disks have room for {}, at most {} on one disk.",
                 Size(sizes.iter().sum()),
                 Size(sizes[0]),
-                Size(room)
+                Size(room),
+                Size(largest_room)
             );
             return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
         }

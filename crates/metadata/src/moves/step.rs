@@ -172,12 +172,18 @@ fn obstacle(image: &Image, planned: &Move, now: &SharedState) -> Option<String> 
         !image.is_active(**broker)
             || (now.replicas.contains(broker) && !image.serves(**broker, now))
     };
-    let obstacle = match now.leader {
-        None => Obstacle::NoLeader(planned.partition),
-        Some(_) if planned.copies() == 0 && planned.to.len() == planned.from.len() => return None,
-        Some(_) => Obstacle::Offline(planned.partition, *planned.to.iter().find(is_offline)?),
-    };
-    Some(obstacle.explain(&image.partition_name(planned.partition)))
+    let name = || image.partition_name(planned.partition);
+    match now.leader {
+        None => Some(Obstacle::NoLeader(planned.partition).explain(&name())),
+        Some(_) if planned.copies() == 0 && planned.to.len() == planned.from.len() => None,
+        Some(_) => planned.to.iter().find(is_offline).map(|broker| {
+            format!(
+                "{} needs broker {broker}, which is down or has a failed disk; bring that broker \
+                 back, or cancel the job and then drain the broker",
+                name()
+            )
+        }),
+    }
 }
 
 /// Begins the next stage of a waiting move, or says why that is not possible now.

@@ -97,6 +97,7 @@ pub(super) fn restore(board: &mut Board<'_>, origins: &[(PartitionId, Vec<Broker
         let former = &origins[place].1;
         let now = board.rows[row].replicas.clone();
         if former.len() != now.len() {
+            board.obstacles.push(Obstacle::FactorChanged(id, former.len()));
             continue;
         }
         let is_running = |node: &usize| board.nodes[*node].found.state != BrokerState::Down;

@@ -12,6 +12,8 @@ pub enum Obstacle {
     Offline(PartitionId, BrokerId),
     /// The broker to which a replica is to return does not run.
     FormerBrokerDown(PartitionId, BrokerId),
+    /// The replication factor has changed since the former replicas were saved. It was this one.
+    FactorChanged(PartitionId, usize),
     /// Too few brokers take replicas for this replication factor.
     TooFewBrokers(PartitionId, usize),
     /// No broker that could take a replica has the space.
@@ -32,6 +34,7 @@ impl Obstacle {
             Obstacle::NoLeader(id)
             | Obstacle::Offline(id, _)
             | Obstacle::FormerBrokerDown(id, _)
+            | Obstacle::FactorChanged(id, _)
             | Obstacle::TooFewBrokers(id, _)
             | Obstacle::NoSpace { id, .. } => id,
         }
@@ -53,6 +56,10 @@ impl Obstacle {
             Obstacle::FormerBrokerDown(_, broker) => {
                 format!("{name} was on broker {broker}, which is down; start it first")
             }
+            Obstacle::FactorChanged(_, former) => format!(
+                "{name} had a replication factor of {former}, and has another one now; to move it \
+                 back too, change the factor back first"
+            ),
             Obstacle::TooFewBrokers(_, factor) => format!(
                 "too few brokers can take {name} with a replication factor of {factor}; add a \
                  broker first. Brokers that are down, slow or cordoned take no replicas"

@@ -51,7 +51,9 @@ pub async fn handle(
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
     }
     let (image, plan) = planning::plan(node, goal, false).await?;
-    let may_pass = |one: &&Obstacle| matches!(one, Obstacle::NoLeader(_) | Obstacle::Offline(..));
+    let may_pass = |one: &&Obstacle| {
+        matches!(one, Obstacle::NoLeader(_) | Obstacle::Offline(..) | Obstacle::FactorChanged(..))
+    };
     if let Some(why) = planning::explain(&image, plan.obstacles.iter().filter(|one| !may_pass(one)))
     {
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, format!("{why}.")));

@@ -57,9 +57,9 @@ pub(crate) fn explain<'a>(
         Obstacle::NoSpace { bytes, .. } => *bytes,
         _ => 0,
     });
-    let total = match unplaced.sum() {
-        0 => String::new(),
-        bytes => format!(", since {} do not fit", Size(bytes)),
+    let total = match obstacles.first()? {
+        Obstacle::NoSpace { .. } => format!(", since {} do not fit", Size(unplaced.sum())),
+        _ => String::new(),
     };
     obstacles.dedup_by_key(|obstacle| obstacle.partition());
     let first = obstacles.first()?;

@@ -303,7 +303,11 @@ async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
             inner.context.options.events.relocated(id, moving.to.id);
         }
         Err(error) => {
-            log_grouped!(warn, id, "did not move a log; it stays in its directory", to, %error);
+            if moving.cancelled.load(Ordering::Relaxed) {
+                log_grouped!(info, id, "cancelled the move of a log to another directory", to);
+            } else {
+                log_grouped!(warn, id, "did not move a log; it stays in its directory", to, %error);
+            }
             let future = moving.future.clone();
             inner.blocking(move |_| _ = future.disk.remove_directory(&future.path)).await;
         }

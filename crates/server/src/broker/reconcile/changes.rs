@@ -215,7 +215,7 @@ impl Comparison<'_> {
         partition.is_some_and(|partition| partition.replicas.contains(&self.placement.me))
     }
 
-    /// The partitions of this broker whose settings or tier may have changed, except those of new topics.
+    /// The partitions of this broker whose settings, tier or throttle may have changed, except those of new topics.
     fn reconfigured(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         let is_old = |id: &PartitionId| {
@@ -231,7 +231,12 @@ impl Comparison<'_> {
             set_of(topics.map(|topic| topic.id).chain(self.delta.tiered_topics.iter().copied()));
         let partitions = ids.into_iter().flat_map(|id| image.partitions_of(id));
         let moved = self.delta.tiers.iter().filter_map(|id| Some((*id, image.partition(*id)?)));
-        let hosted = partitions.chain(moved).filter(|(_, partition)| self.hosts(Some(partition)));
+        // A move can leave or join a job without a change of its partition.
+        let throttled = self.delta.job.then(|| image.reassigning()).into_iter().flatten();
+        let hosted = partitions
+            .chain(moved)
+            .chain(throttled)
+            .filter(|(_, partition)| self.hosts(Some(partition)));
         hosted.map(|(id, _)| id).filter(is_old).collect()
     }
 }

@@ -69,9 +69,22 @@ pub async fn run(
     pace: Pace,
     stop: &Stop,
 ) -> Result<usize, Failure> {
+    match start(cluster, plan, id, pace).await? {
+        Some(id) => wait(cluster, plan, id, stop).await,
+        None => Ok(0),
+    }
+}
+
+/// The first half of [`run`]. Returns the id of the job, or `None` if the plan needs no job.
+pub async fn start(
+    cluster: &ClusterClient,
+    plan: &DescribeMovesResponse,
+    id: Uuid,
+    pace: Pace,
+) -> Result<Option<Uuid>, ClientError> {
     let running = already_running(plan);
     if running.is_none() && plan.moves.is_empty() {
-        return Ok(0);
+        return Ok(None);
     }
     let start = AlterMovesRequest {
         action: action::START,
@@ -82,11 +95,20 @@ pub async fn run(
         moves: plan.moves.iter().map(wanted).collect(),
         ..Default::default()
     };
-    let id = match running {
+    Ok(Some(match running {
         Some(job) if pace.throttle.is_none() && pace.batch.is_none() => job.job_id,
         Some(job) => cluster.alter_moves(&start).await.map(|_| job.job_id)?,
         None => cluster.alter_moves(&start).await?,
-    };
+    }))
+}
+
+/// The second half of [`run`].
+pub async fn wait(
+    cluster: &ClusterClient,
+    plan: &DescribeMovesResponse,
+    id: Uuid,
+    stop: &Stop,
+) -> Result<usize, Failure> {
     let ended = tokio::select! {
         biased;
         () = stop.requested() => Box::pin(cancel(cluster, id)).await?,

@@ -109,12 +109,21 @@ impl Run {
     ) -> Result<DescribeMovesResponse, Failure> {
         loop {
             let id = self.cluster.host().random.uuid();
+            let former_notes = self.file.notes.clone();
             if !plan.moves.is_empty() && !self.args.undo {
                 let is_last = request.goal == goal::REBALANCE && !job::is_partial(&plan);
                 self.note_origins(&plan, is_last.then(|| id.to_string()))?;
             }
             let stop = self.stop().clone();
-            self.changed += job::run(&self.cluster, &plan, id, self.args.pace, &stop).await?;
+            let started = job::start(&self.cluster, &plan, id, self.args.pace).await;
+            // After any other failure the job may be running, so its rollback plan must stay.
+            if started.as_ref().is_err_and(|error| error.code().is_some() && !error.is_retriable())
+            {
+                self.file.restore(former_notes)?;
+            }
+            if let Some(id) = started? {
+                self.changed += job::wait(&self.cluster, &plan, id, &stop).await?;
+            }
             stop.verdict()?;
             // Topics may have been created on a drained broker between the plan and the cordon.
             let has_run = !plan.moves.is_empty() || job::already_running(&plan).is_some();

@@ -21,7 +21,7 @@ pub struct StateFile {
 }
 
 /// The content of the state file.
-#[derive(Default, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Notes {
     cluster_id: String,
@@ -87,6 +87,15 @@ impl StateFile {
         self.notes.partitions.extend(origins.filter(|origin| known.insert(name(origin))));
         self.notes.finished = false;
         self.save()
+    }
+
+    /// Goes back to the content from before [`StateFile::add`], because the cluster has refused the moves.
+    pub fn restore(&mut self, former: Notes) -> Result<(), Failure> {
+        if former.partitions.is_empty() && former.cordons.is_empty() {
+            self.remove()?;
+        }
+        self.notes = former;
+        if self.is_unused() { Ok(()) } else { self.save() }
     }
 
     /// Notes that the command came to its end. A command that moved nothing leaves no file.

@@ -52,9 +52,16 @@ fn of_job(facts: &Facts, job: &DescribedJob, commands: &Commands) -> Option<Find
     }
     let watch = [commands.line("moves status", "")];
     Some(if job.reason.is_empty() {
-        Check::Job.found(Severity::Note, jobs::summary(job)).step("watch the progress", watch)
+        let advice = match job.throttle {
+            ..0 => "watch the progress; for a quicker job, raise millrace.move.bytes.per.second",
+            _ => "watch the progress; for a quicker job, run its command with a higher --throttle",
+        };
+        Check::Job.found(Severity::Note, jobs::summary(job)).step(advice, watch)
     } else {
         let advice = match (job.state, job.is_automatic) {
+            (state::RUNNING, _) if job.moves_dropped > 0 => {
+                "the job continues, but will not repeat the moves that it has given up"
+            }
             (state::RUNNING, _) => "remove the cause, and the job continues",
             (_, true) => "remove the cause, and the balancer tries again",
             (_, false) => "remove the cause, and run the command again",

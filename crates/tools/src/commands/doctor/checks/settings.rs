@@ -1,5 +1,6 @@
 //! Settings that endanger data, and throttles that a reassignment has left behind.
 
+use millrace_command_support::moves::jobs;
 use millrace_model::{SafetySetting, map_of, set_of};
 
 use crate::commands::doctor::facts::{Facts, Settings, keys};
@@ -132,6 +133,10 @@ pub fn stricter_files(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 /// Finds throttles without a reassignment, or notes the reassignment.
 pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let Some(moves) = &facts.moves else { return Vec::new() };
+    if !moves.is_empty() && facts.jobs.as_ref().and_then(jobs::running).is_some() {
+        // The job has a finding of its own, and this advice would take the partitions out of the job.
+        return Vec::new();
+    }
     if !moves.is_empty() {
         let problem =
             format!("a reassignment is moving {}", partitions(&Vec::from_iter(moves.keys())));
