@@ -13,7 +13,7 @@ use std::time::Duration;
 use millrace_data_path::node::Node;
 use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Disk, Mutex};
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Share};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
@@ -421,6 +421,17 @@ impl Cluster {
                     && partition.isr.len() == partition.replicas.len()
                     && !partition.is_reassigning()
             })
+    }
+
+    /// Whether the cluster is whole, and the balancer is not about to fill a broker. That job would move replicas
+    /// while the last checks read them.
+    pub fn is_at_rest(&self) -> bool {
+        let awaits_filling = |image: Arc<Image>| {
+            !image.balancer().is_paused && image.brokers().any(|one| one.share == Share::Awaited)
+        };
+        self.is_whole()
+            && !(self.plan.has(Feature::Balancer)
+                && self.newest_image().is_some_and(awaits_filling))
     }
 
     /// `host:port` of every broker.

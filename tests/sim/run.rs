@@ -333,6 +333,7 @@ impl Run {
         self.until("what was sent to arrive", ARRIVING, |run| {
             run.book.open().under_way == 0 && !run.cluster.network.is_retransmitting()
         })?;
+        self.until("jobs to end", HEALING, |run| run.cluster.is_at_rest())?;
         self.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
         let settled = self.cluster.now;
         self.until("queues to drain", CATCHING_UP, |run| {

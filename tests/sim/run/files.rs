@@ -61,7 +61,7 @@ impl Run {
     pub(super) fn conclude_churn(&mut self, plan: Plan) -> Result<(), String> {
         let Some(churn) = self.cluster.churn.clone() else { return Ok(()) };
         self.until("what was sent to arrive", HEALING, |run| {
-            !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
+            !run.cluster.network.is_retransmitting() && run.cluster.is_at_rest()
         })?;
         let client = self.client();
         let book = self.book.clone();

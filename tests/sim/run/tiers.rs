@@ -85,7 +85,7 @@ impl Run {
     pub(super) fn conclude_tiers(&mut self) -> Result<(), String> {
         let Some(tiers) = self.cluster.tiers.clone() else { return Ok(()) };
         self.until("what was sent to arrive", HEALING, |run| {
-            !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
+            !run.cluster.network.is_retransmitting() && run.cluster.is_at_rest()
         })?;
         self.await_tier_clients("every tier to be written and read", TierClient::conclude)?;
         let swept = self.until("a tidy bucket", SWEEPING, |_| leftovers(&tiers).is_empty());

@@ -26,7 +26,7 @@ impl Run {
         self.reach(Stage::ReadBack);
         self.until("producers to stop", ARRIVING, |run| run.book.open().under_way == 0)?;
         self.until("what was sent to arrive", HEALING, |run| {
-            !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
+            !run.cluster.network.is_retransmitting() && run.cluster.is_at_rest()
         })?;
         self.until("stalled jobs to go on", HEALING, |_| !crate::jobs::is_any_stalled())?;
         self.cluster.is_calm = true;
