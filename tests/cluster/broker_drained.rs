@@ -22,7 +22,10 @@ const OWN_RATE: &str = "leader.replication.throttled.rate=900000000";
 
 #[test]
 fn broker_drained() {
-    let mut cluster = Cluster::format(&Options::three().nodes(5).controllers(3));
+    // The rebalance must not depend on how full the disk of this machine is.
+    let options =
+        Options::three().nodes(5).controllers(3).with("millrace.balancer.disk.percent", "100");
+    let mut cluster = Cluster::format(&options);
     for (id, rack) in (1..).zip(["a", "b", "a", "c", "c"]) {
         cluster.node_mut(id).set_property("broker.rack", rack);
     }

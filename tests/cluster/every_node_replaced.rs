@@ -11,8 +11,13 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_node_replaced() {
-    let options =
-        Options::three().nodes(7).controllers(6).spare(4).with("offsets.topic.num.partitions", "2");
+    // The rebalance must not depend on how full the disk of this machine is.
+    let options = Options::three()
+        .nodes(7)
+        .controllers(6)
+        .spare(4)
+        .with("offsets.topic.num.partitions", "2")
+        .with("millrace.balancer.disk.percent", "100");
     let mut run = Run::start("every node replaced", &options, &Workload::default().on(&[1, 2, 3]));
     run.cluster.wait_in_sync("__consumer_offsets", MINUTE);
     // The gap counts on all partitions, from here to the end.

@@ -34,7 +34,7 @@ use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::TableRow;
 use crate::verdict::{self, Foreign, Verdict};
-pub(crate) use producers::load_producers;
+pub(crate) use producers::{LoadedProducers, load_producers};
 use progress::RecoveryProgress;
 use survey::Survey;
 

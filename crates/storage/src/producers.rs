@@ -8,6 +8,7 @@
 //! and recovery only record batches.
 
 mod admission;
+mod recent;
 mod remembered;
 mod replay;
 mod snapshot;
@@ -31,6 +32,7 @@ use unstable::UnstableTransactions;
 
 pub(crate) use admission::Admissions;
 pub use admission::{Joined, Marker, MarkerSource};
+pub(crate) use recent::{RecentProducers, SegmentEnd};
 pub use remembered::RememberedBatch;
 pub(crate) use replay::{Checks, DamagedSegment, TxnIndexBuilder};
 pub use snapshot::snapshot_without_producers;

@@ -13,7 +13,7 @@ use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
 use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite, recompress};
 use crate::batch::{self, BatchPlace};
 use crate::error::AppendError;
-use crate::producers::{PreviousBatch, RememberedBatch, SequenceCheck};
+use crate::producers::{PreviousBatch, RememberedBatch, SegmentEnd, SequenceCheck};
 use crate::segment_files::SegmentFiles;
 use crate::settings::TimestampType;
 
@@ -289,6 +289,14 @@ impl Log {
         self.count_producers(state);
         let Some((segment, position)) = run else { return };
         let end = state.log_end;
+        let segment_end = SegmentEnd { position: state.active().size, offset: end };
+        let LogState { recent_producers, producers, high_watermark, settings, .. } = state;
+        recent_producers.note_append(
+            producers,
+            segment_end,
+            *high_watermark,
+            settings.segment_bytes,
+        );
         let bytes = batches.slice(start..);
         state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
         self.context.tail_bytes.fetch_add(batches.len(), Ordering::Relaxed);

@@ -104,7 +104,7 @@ impl SegmentSearch {
     }
 
     /// The position of a batch that ends before `from` by the index, or 0; may wait for the disk.
-    pub(super) fn indexed(&self) -> Result<u64, StorageError> {
+    pub(crate) fn indexed(&self) -> Result<u64, StorageError> {
         self.indexed.map_or_else(|| self.segment.index_floor(self.from.plus(-1)), Ok)
     }
 

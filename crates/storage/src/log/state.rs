@@ -20,7 +20,7 @@ use crate::journal::JournalUse;
 use crate::log_identity::LogIdentity;
 use crate::manifest::LogFacts;
 use crate::open_files::SegmentNumber;
-use crate::producers::{self, Admissions, ProducerStates};
+use crate::producers::{self, Admissions, ProducerStates, RecentProducers};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::{CompleteSegment, SegmentView};
@@ -182,6 +182,7 @@ pub(crate) struct LogState {
     pub(crate) producers: ProducerStates,
     /// What the producers take of their budget; `None` until there was one.
     pub(crate) producer_memory: Option<millrace_host::Reservation>,
+    pub(crate) recent_producers: RecentProducers,
     pub(crate) admissions: Admissions,
     /// Offsets that are damaged on the disk.
     pub(crate) damages: DamagedRanges,
@@ -450,6 +451,7 @@ impl LogState {
         if !self.needs_copy() {
             self.pending.snapshots.push((base, producers::encode(&self.producers)));
         }
+        self.recent_producers = RecentProducers::default();
         self.segments.push(Segment::new(files, now, jitter_ms));
     }
 

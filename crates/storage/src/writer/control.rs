@@ -18,10 +18,10 @@ use crate::file_syncs::FileSyncs;
 use crate::index::{self, OffsetEntry, TimeEntry, TimeSummary};
 use crate::journal::JournalUse;
 use crate::log::{History, Log, LogState, SegmentSearch};
-use crate::log_loader;
+use crate::log_loader::{self, LoadedProducers};
 use crate::manifest::{self, BatchSummary, Growth, LogFacts, Manifest, Prefix, SegmentEntry};
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, snapshot_files};
+use crate::producers::{self, ProducerStates, RecentProducers, SegmentEnd, snapshot_files};
 use crate::scan::Scanner;
 use crate::segment::{self, Extent, Segment};
 use crate::segment_files::SegmentFiles;
@@ -108,6 +108,15 @@ impl TruncationPoint {
         index::relative(self.segment, self.end).unwrap_or(u32::MAX)
     }
 
+    /// Whether the cut is an ordinary one in the active segment, which removes no snapshot and repairs nothing.
+    fn keeps_recent_producers(&self, state: &LogState) -> bool {
+        self.segment == state.active().base
+            && state.snapshot_end <= self.end
+            && !self.is_at_damage
+            && !state.has_doubtful_producers
+            && !state.needs_copy()
+    }
+
     /// What stays of the segments of a log.
     fn extents(&self, state: &LogState) -> Vec<Extent> {
         let cut = state.floor(self.segment);
@@ -178,6 +187,12 @@ impl Writer {
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
+        let segment_end = SegmentEnd { position: cut.position, offset: cut.end };
+        if !cut.keeps_recent_producers(&state) {
+            state.recent_producers = RecentProducers::default();
+        }
+        let recent = state.recent_producers.truncate(segment_end);
+        let snapshot = state.snapshot_end;
         let retired = state.retire_from(place);
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
@@ -197,14 +212,21 @@ impl Writer {
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
-        let loaded = log_loader::load_producers(
-            &identity,
-            &extents,
-            log_start..cut.end,
-            committed,
-            now,
-            &|_| false,
-        )?;
+        let advanced = recent.map(|copy| {
+            files.read_uncached(FileKind::Log, |file| copy.advance_to(segment_end, committed, file))
+        });
+        let loaded = match advanced {
+            Some(Ok(Some(producers))) => {
+                LoadedProducers { producers, snapshot, suspects: Vec::new() }
+            }
+            // The search from a snapshot also reports damage and errors.
+            _ => {
+                let offsets = log_start..cut.end;
+                log_loader::load_producers(&identity, &extents, offsets, committed, now, &|_| {
+                    false
+                })?
+            }
+        };
 
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
@@ -335,6 +357,7 @@ impl Writer {
         let mut state = log.state();
         state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
+        state.recent_producers = RecentProducers::default();
         state.has_doubtful_producers = false;
         state.facts = facts_after_restart(&state, wanted.at);
         state.unknown_producers_end = Offset::ZERO;
@@ -466,7 +489,10 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
     let end = if position == 0 {
         segment.base()
     } else {
-        let start = segment.index_floor(next.plus(-1))?.max(search.least);
+        // The index file alone lacks the newest entries, and may lead far back.
+        let before_next = SegmentSearch::new(&log.state(), next);
+        let indexed = Some(before_next.indexed()?).filter(|indexed| *indexed < position);
+        let start = indexed.unwrap_or(0).max(search.least);
         let read = |file: &dyn DiskFile| segment::end_of_batches(file, start, position);
         segment.files.read(FileKind::Log, read)?.filter(|end| *end <= next).unwrap_or(next)
     };
