@@ -414,7 +414,8 @@ impl Cluster {
         };
         nodes.len() == self.brokers.len()
             && nodes.iter().all(registered)
-            && image.job().is_none()
+            // A manual reassignment can pause the balancer, whose job then waits for an operator.
+            && image.job().is_none_or(|job| job.is_automatic && image.balancer().is_paused)
             && nodes.iter().take(BROKERS).all(|(_, node)| node.quorum.is_complete())
             && self.every_partition(&image, |partition| {
                 partition.leader.is_some()

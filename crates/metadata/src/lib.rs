@@ -13,6 +13,7 @@
 //! No clock, no randomness, no I/O: decisions take them as arguments.
 
 mod acl;
+mod balancer_rules;
 mod broker;
 mod config;
 mod credential;

@@ -10,7 +10,6 @@ mod reports;
 mod room;
 mod step;
 
-pub(crate) use balancer::interruption;
 pub use balancer::{Balancer, Triggers, title_of};
 pub use layout::{layout, state_of};
 pub use reports::{BrokerReport, DirectoryReport, FutureReport, ReplicaReport, Reports};

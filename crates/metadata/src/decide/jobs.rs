@@ -9,11 +9,11 @@ use millrace_placement::Move;
 
 use super::change::Election;
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
+use crate::balancer_rules::interruption;
 use crate::broker::{Broker, Share};
 use crate::feature::{RELEASE_0_6, names};
 use crate::image::Image;
 use crate::job::{BalancerState, Job, JobOutcome, JobRecord, Pace};
-use crate::moves::interruption;
 use crate::record::Record;
 
 /// The title of an outcome that tells of stopped reassignments which belonged to no job.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use millrace_model::{BrokerId, Planted};
 use millrace_placement::{Goal, Standing};
 
+use crate::balancer_rules::{brokers, down_brokers, interruption};
 use crate::broker::Share;
 use crate::image::Image;
 
@@ -86,27 +87,6 @@ impl Balancer {
     }
 }
 
-/// Why the balancer must not begin a move now.
-pub(crate) fn interruption(image: &Image) -> Option<String> {
-    let mut down = down_brokers(image);
-    if Planted::BalancerIgnoresOutage.is_here() {
-        down.clear();
-    }
-    let why = if !image.is_release_0_6_finalized() {
-        "the upgrade is not finalized".to_owned()
-    } else if image.balancer().is_paused {
-        "it is paused".to_owned()
-    } else if down.len() > 1 {
-        format!("{} are down, and it acts only while at most one is", brokers(&down))
-    } else {
-        format!(
-            "{} is being reassigned by hand",
-            image.partition_name(image.manual_reassignment()?)
-        )
-    };
-    Some(format!("the balancer moves nothing, because {why}"))
-}
-
 /// The title of the job for a goal. The goal of an operator's job is known by its title.
 pub fn title_of(image: &Image, goal: &Goal, is_automatic: bool) -> String {
     match goal {
@@ -130,11 +110,6 @@ pub fn title_of(image: &Image, goal: &Goal, is_automatic: bool) -> String {
     }
 }
 
-/// A broker without replicas does not count.
-fn down_brokers(image: &Image) -> Vec<BrokerId> {
-    image.hosts().filter(|id| !image.is_active(*id)).collect()
-}
-
 /// Whether one directory is above the limit, and another one could take replicas.
 fn can_relieve(image: &Image) -> bool {
     let active = || image.brokers().filter(|broker| broker.is_active());
@@ -153,9 +128,4 @@ fn keep_times(times: &mut BTreeMap<BrokerId, Duration>, ids: Vec<BrokerId>, now:
 
 fn waiting(action: &str, left: Duration) -> String {
     format!("the balancer will {action} in {} minute(s)", left.as_secs() / 60 + 1)
-}
-
-fn brokers(ids: &[BrokerId]) -> String {
-    let numbers = Vec::from_iter(ids.iter().map(BrokerId::to_string)).join(", ");
-    format!("broker{} {numbers}", if ids.len() == 1 { "" } else { "s" })
 }

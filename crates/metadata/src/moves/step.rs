@@ -7,9 +7,9 @@ use millrace_model::limits::MAX_LISTED_PARTITIONS;
 use millrace_model::{BrokerId, DirectoryId, PartitionId};
 use millrace_placement::{Move, Obstacle};
 
-use super::balancer::interruption;
 use super::reports::Reports;
 use super::room::Rooms;
+use crate::balancer_rules::interruption;
 use crate::decide::JobStep;
 use crate::image::Image;
 use crate::job::Pace;

@@ -87,7 +87,7 @@ fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, scale: Scale) -> 
             continue;
         }
         if swap(board, row, returned.map(|(_, row)| row), heavy, light) {
-            returned.inspect(|entry| returns.remove(board, *entry));
+            returned.inspect(|(size, row)| returns.remove(board, *size, *row));
             has_moved = true;
         }
     }
@@ -161,8 +161,8 @@ impl Returns {
         of_topic
     }
 
-    fn remove(&mut self, board: &Board<'_>, entry @ (size, row): (u64, usize)) {
-        self.sparing.remove(&entry);
+    fn remove(&mut self, board: &Board<'_>, size: u64, row: usize) {
+        self.sparing.remove(&(size, row));
         board.rows[row].topic.inspect(|topic| _ = self.by_topic.remove(&(*topic, size, row)));
     }
 }
