@@ -99,6 +99,7 @@ class Shape:
     brokers: int
     has_small_disk: bool = False
     is_tiny: bool = False
+    has_quick_balancer: bool = False
 
 
 class Cluster:
@@ -128,6 +129,7 @@ class Cluster:
             "group.initial.rebalance.delay.ms": 0}
         common |= {"millrace.durability": "fsync"} if self.system == "millrace" else {}
         common |= {"millrace.memory.bytes": 32 << 20} if self.shape.is_tiny else {}
+        common |= {"millrace.balancer.lost.broker.wait.ms": 3_000} if self.shape.has_quick_balancer else {}
         for node, (port, controller) in ports.items():
             listener = f"PLAINTEXT://127.0.0.1:{port}"
             own = {"node.id": node, "advertised.listeners": listener,

@@ -91,6 +91,31 @@ def drain(stage: Stage) -> None:
         stage.catch_up()
 
 
+def more_replicas(stage: Stage) -> None:
+    """The replication factor rises from 1 to 3, so for a while fewer than min.insync.replicas are in sync."""
+    stage.start_flow("acks-all", replicas=1)
+    stage.cluster.reassign({name: [*partition.replicas, *set(stage.cluster.nodes) - set(partition.replicas)]
+                            for name, partition in stage.cluster.partitions().items() if name[0] in stage.topics})
+    stage.catch_up()
+
+
+def lost_broker(stage: Stage) -> None:
+    """A broker stays away until the balancer has replaced its replicas. On Kafka, the replicas stay."""
+    stage.start_flow("acks-all", replicas=2, settings=["min.insync.replicas=1"])
+    with stage.change_of_leaders("stop"):
+        stage.cluster.nodes[3].end()
+    stage.catch_up()
+    if stage.cluster.system == "millrace":
+        def is_replaced() -> bool:
+            replicas = [partition.replicas for name, partition in stage.cluster.partitions().items() if name[0] in stage.topics]
+            return bool(replicas) and all(set(brokers) == {1, 2} for brokers in replicas)
+
+        with stage.change_of_leaders():
+            until("the balancer has replaced the broker", is_replaced)
+    stage.catch_up()
+    come_back(stage, stage.cluster.nodes[3])
+
+
 def stall(seconds: float, times: int) -> Callable[[Stage], None]:
     def play(stage: Stage) -> None:
         stage.start_flow()
@@ -178,11 +203,13 @@ SCENARIOS: dict[str, tuple[Shape, Callable[[Stage], None]]] = {
     "erased": (THREE, erased),
     "election": (THREE, election),
     "drain": (THREE, drain),
+    "more-replicas": (THREE, more_replicas),
     "new-topic": (THREE, new_topic),
     "stall-0.5s": (THREE, stall(0.5, times=4)),
     "stall-2s": (THREE, stall(2, times=1)),
     "rolling-restart": (THREE, rolling_restart),
     "kill": (THREE, kill),
+    "lost-broker": (Shape(3, has_quick_balancer=True), lost_broker),
     **{name: (Shape(1, is_tiny=True), play) for name, play in shortages.SCENARIOS.items()},
     "single-restart": (SINGLE, single_restart),
     "disk-near-full": (SINGLE, disk_near_full),

@@ -1,6 +1,6 @@
 """One scenario's applications on a cluster, and the waits for them."""
 import contextlib, json, os, time
-from typing import Callable, Iterator
+from typing import Callable, Iterator, Sequence
 
 from application import CLIENTS, RECORDS_PER_SECOND, Application
 from brokers import Cluster, until
@@ -29,9 +29,9 @@ class Stage:
             self.applications.append(Application(client, command, topic or own, own, self.folder))
         until("all drivers are ready", lambda: all(application.is_ready for application in self.applications))
 
-    def start_flow(self, option: str = "defaults", replicas: int = 3) -> None:
+    def start_flow(self, option: str = "defaults", replicas: int = 3, settings: Sequence[str] = ()) -> None:
         """Makes a topic for each application, and waits until records go through all of them."""
-        self.cluster.create(self.topics, replicas=replicas)
+        self.cluster.create(self.topics, *settings, replicas=replicas)
         self.start(option)
         self.consume()
         self.send()
