@@ -17,12 +17,7 @@ pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     let name = params.text("topic")?;
     let topic = client.fetch_topic(name, false).await?;
     let keys = chosen_partitions(&topic, &params)?;
-    if keys.len() > MAX_REASSIGNED_PARTITIONS {
-        return Err(Kind::TooLarge.because(format!(
-            "The console moves at most {MAX_REASSIGNED_PARTITIONS} partitions at a time; use \
-             `millrace reassign-partitions`."
-        )));
-    }
+    check_count(keys.len())?;
     let layout = survey::places(&client, Some([name].into())).await?;
     let brokers = set_of(params.brokers("brokers")?);
     if let Some(id) = brokers.iter().find(|id| layout.is_down(**id)) {
@@ -70,11 +65,16 @@ pub async fn start(Call { client, mut params, .. }: Call) -> Result<Value> {
     let items = params.take_list("items", "partition from to bytes")?;
     let name = params.text("topic")?;
     let topic = client.fetch_topic(name, false).await?;
+    check_count(items.len())?;
     let numbers = |ids: Vec<BrokerId>| ids.into_iter().map(BrokerId::get).collect();
     let wanted = |item: &Params| -> Result<WantedMove> {
+        let index: i32 = item.number("partition")?;
+        if !usize::try_from(index).is_ok_and(|index| index < topic.partitions.len()) {
+            return Err(Kind::NotFound.because(format!("There is no partition {name}-{index}.")));
+        }
         Ok(WantedMove {
             topic_id: topic.id.0,
-            partition_index: item.number("partition")?,
+            partition_index: index,
             before: numbers(item.brokers("from")?),
             after: numbers(item.brokers("to")?),
             bytes: item.number("bytes")?,
@@ -97,6 +97,16 @@ pub async fn start(Call { client, mut params, .. }: Call) -> Result<Value> {
         }
         Err(error) => Err(error.into()),
     }
+}
+
+fn check_count(partitions: usize) -> Result<()> {
+    if partitions > MAX_REASSIGNED_PARTITIONS {
+        return Err(Kind::TooLarge.because(format!(
+            "The console moves at most {MAX_REASSIGNED_PARTITIONS} partitions at a time; use \
+             `millrace reassign-partitions`."
+        )));
+    }
+    Ok(())
 }
 
 fn already_running(title: &str) -> Error {
