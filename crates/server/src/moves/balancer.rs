@@ -22,8 +22,9 @@ pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two plans for one trigger, unless a waiting period is shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The time between two plans is at least this multiple of the time that the first one took.
-const RETRY_FACTOR: u32 = 100;
+/// A plan that starts no job is repeated after this time for each partition, if that is longer. A plan takes about
+/// 13 µs for each partition, so a large cluster spends little of a core on a goal that it cannot reach.
+const RETRY_PER_PARTITION: Duration = Duration::from_millis(1);
 
 /// The time before the balancer repeats a job that it had to stop.
 const RETRY_AFTER_STOP: Duration = Duration::from_secs(600);
@@ -56,22 +57,21 @@ impl BalancerTask {
             return;
         }
         let interval = RETRY_INTERVAL.min(lost_wait).min(new_wait);
+        let partitions = u32::try_from(image.partition_count()).unwrap_or(u32::MAX);
         let mut planned = BTreeMap::new();
         for goal in triggers.due {
             let title = title_of(image, &goal, true);
             let key = format!("{mode} {title}");
-            let began = node.host.clock.now();
-            let recent = self.planned.remove(&key).filter(|(due, _)| *due > began);
+            let recent = self.planned.remove(&key).filter(|(due, _)| *due > node.host.clock.now());
             let entry = match recent {
                 Some(recent) => recent,
                 None if node.image().job().is_some() => continue,
                 None if has_just_stopped(node, image, &title, lost_wait) => continue,
                 None => {
                     let note = Box::pin(act(node, goal, title, mode == "advise")).await;
-                    let now = node.host.clock.now();
                     let pause =
-                        note.as_ref().map_or(Duration::ZERO, |_| (now - began) * RETRY_FACTOR);
-                    (now + interval.max(pause), note)
+                        note.as_ref().map_or(Duration::ZERO, |_| RETRY_PER_PARTITION * partitions);
+                    (node.host.clock.now() + interval.max(pause), note)
                 }
             };
             planned.insert(key, entry);
