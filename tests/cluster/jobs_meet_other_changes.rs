@@ -1,4 +1,4 @@
-//! While a job runs, or after it, users grow and delete topics, take a move over, and change a replication factor.
+//! While a job runs, or after it, users grow, back up and delete topics, take a move over, and change a replication factor.
 
 use std::time::Duration;
 
@@ -54,6 +54,16 @@ fn new_partitions_get_the_factor_of_the_topic_and_deleted_ones_do_not_count_as_m
     let quicker = "millrace.move.bytes.per.second=100000000";
     succeed(&cluster, &format!("configs --alter --broker-defaults --add-config {quicker}"));
     assert_eq!(wait_for_job(&cluster, "replacement", "complete")["moved"], 1);
+}
+
+#[test]
+fn a_backup_during_a_move_keeps_the_factor_of_the_topic() {
+    let cluster = cluster_with_a_slow_job();
+    let saved = cluster.folder().join("saved").display().to_string();
+    succeed(&cluster, &format!("backup {saved} --topic slow"));
+    succeed(&cluster, &format!("restore {saved} --topic slow --rename slow=copy --skip groups"));
+    assert_eq!(replica_counts(&cluster, "copy", 1), [3]);
+    assert_eq!(replica_counts(&cluster, "slow", 1), [4], "the move has lasted");
 }
 
 #[test]

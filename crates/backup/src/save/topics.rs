@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_client::admin::pages::{TopicChoice, has_user_records};
+use millrace_client::admin::partitions::Reassignment;
 use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
-use millrace_client::{ClusterClient, TopicMetadata};
+use millrace_client::{ClusterClient, TopicMetadata, TopicPartition};
 use millrace_command_support::failure::Failure;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, TopicId};
@@ -38,6 +39,8 @@ impl Previous {
         before.is_some_and(|before| before.fills_a_gap_of(saved))
     }
 }
+
+type Moves = BTreeMap<TopicPartition, Reassignment>;
 
 /// What tells topics apart. Kafka before 2.8 gives all of them the zero id.
 type TopicKey = (TopicId, String);
@@ -112,11 +115,22 @@ async fn list(
 async fn describe(cluster: &ClusterClient, sources: &[&Source]) -> Result<Vec<Topic>, Failure> {
     let names = Vec::from_iter(sources.iter().map(|source| source.metadata.name.as_str()));
     let mut found = settings::of_topics(cluster, &names).await;
+    let moves = Box::pin(moves_of(cluster, sources)).await;
     let described = sources.iter().map(|source| {
         let known = found.remove(&source.metadata.name);
-        source.unless_deleted(cluster, source.describe(cluster, known))
+        source.unless_deleted(cluster, source.describe(cluster, known, &moves))
     });
     concurrently(described).await
+}
+
+/// The reassignments in progress, if one of `sources` may have one: a move ends when its new replicas are in sync.
+/// A backup needs no right on the cluster, so it goes on if the list is refused.
+async fn moves_of(cluster: &ClusterClient, sources: &[&Source]) -> Moves {
+    let mut partitions = sources.iter().flat_map(|source| &source.metadata.partitions);
+    if partitions.all(|partition| partition.isr.len() == partition.replicas.len()) {
+        return Moves::new();
+    }
+    cluster.list_reassignments().await.unwrap_or_default()
 }
 
 /// The high watermarks of partitions, each given with the place of its topic in `sources`. Only a
@@ -270,14 +284,18 @@ impl Source {
         &self,
         cluster: &ClusterClient,
         known: Option<Topic>,
+        moves: &Moves,
     ) -> Result<Topic, Failure> {
         let with_settings = match known {
             Some(topic) => topic,
             None => Box::pin(settings::of_topic(cluster, &self.metadata.name)).await?,
         };
-        // A partition has more replicas while it moves.
-        let replicas =
-            self.metadata.partitions.iter().map(|partition| partition.replicas.len()).min();
+        // A partition that moves lists its old and its new replicas. It counts with those that it will keep.
+        let counts = self.metadata.partitions.iter().map(|partition| {
+            let moving = moves.get(&(self.metadata.name.clone(), partition.index));
+            moving.map_or(partition.replicas.len(), |one| one.replicas.len() - one.removing.len())
+        });
+        let replicas = counts.min();
         Ok(Topic {
             id: self.metadata.id.to_string(),
             replication_factor: replicas.and_then(|count| count.try_into().ok()).unwrap_or(1),
