@@ -87,6 +87,7 @@ def replicas_are_kept_or_added(old: Site, _: Site) -> None:
     source.do("topics create single --replication-factor 1")
     mirror.do("wait")
     until("the replicas are added", lambda: target.in_sync("orders") == target.in_sync("_mirror-wide") == {2})
+    until("the job ends", lambda: "by a mirror is complete" in target.do("moves status"))
     assert [target.in_sync(topic) for topic in ("later", "single", "forced")] == [{2}, {1}, {1}]
     until("doctor is content", lambda: "less safe" not in doctor(target.address))
     mirror.do("promote", "--topic", "orders", *QUIET)

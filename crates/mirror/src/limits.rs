@@ -39,8 +39,8 @@ pub const POSITIONS_PER_COMMIT: usize = 200;
 pub const NOTED_POSITIONS: usize = 4;
 /// The topics whose settings one round compares.
 pub const SETTINGS_PER_ROUND: usize = 200;
-/// The manager begins to add replicas only while fewer partitions of the cluster are being moved.
-pub const GROWING_PARTITIONS: usize = 100;
+/// One job adds replicas to at most this many topics.
+pub const GROWING_TOPICS: usize = 1_000;
 /// The bytes of one fetch in the search for erased records or for schema ids.
 pub const SEARCHED_BYTES: i32 = 1 << 20;
 /// The keys that this search holds at one time, at about 30 bytes each.

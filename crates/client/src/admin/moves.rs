@@ -2,11 +2,29 @@
 
 use futures::future::BoxFuture;
 use millrace_model::Uuid;
-use millrace_protocol::messages::alter_moves_request::AlterMovesRequest;
+use millrace_protocol::messages::alter_moves_request::{
+    AlterMovesRequest, WantedMove, WantedPlace,
+};
 use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
-use millrace_protocol::messages::describe_moves_response::DescribeMovesResponse;
+use millrace_protocol::messages::describe_moves_response::{DescribeMovesResponse, PlannedMove};
 
 use crate::{ClientError, ClusterClient};
+
+/// A move of a plan, as a request to start a job lists it.
+pub fn wanted_move(planned: &PlannedMove) -> WantedMove {
+    let places =
+        planned.directories.iter().map(|one| WantedPlace::new(one.broker_id, one.directory_id));
+    WantedMove {
+        topic_id: planned.topic_id,
+        partition_index: planned.partition_index,
+        before: planned.before.clone(),
+        after: planned.after.clone(),
+        directories: places.collect(),
+        bytes: planned.bytes,
+        is_urgent: planned.is_urgent,
+        ..Default::default()
+    }
+}
 
 impl ClusterClient {
     /// The jobs and the balancer, with a plan if the request has a goal. It makes one attempt.

@@ -3,13 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::TopicPartition;
-use millrace_model::{BrokerId, set_of};
+use millrace_client::admin::moves::wanted_move;
+use millrace_model::{ErrorCode, set_of};
+use millrace_protocol::messages::alter_moves_request::AlterMovesRequest;
+use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
+use millrace_protocol::moves::{action, goal, state};
 
-use crate::core::replicas::{factor, grown, proven_factor};
+use crate::core::replicas::{factor, proven_factor};
 use crate::error::Result;
-use crate::limits::GROWING_PARTITIONS;
+use crate::limits::GROWING_TOPICS;
 use crate::mirror::{Mirror, Offer, Survey};
+use crate::side::Side;
 
 /// Begins to add replicas. `default` is this cluster's default replication factor.
 pub async fn grow(mirror: &Mirror, survey: &Survey, offer: &Offer, default: usize) -> Result<()> {
@@ -31,47 +35,53 @@ pub async fn grow(mirror: &Mirror, survey: &Survey, offer: &Offer, default: usiz
     if goals.is_empty() {
         return Ok(());
     }
-    let moves = plan(mirror, survey, &goals).await?;
-    if moves.is_empty() {
+    // The plan would be refused, or its job would replace one of the balancer.
+    let status = DescribeMovesRequest::default();
+    let status = here.ask("list the jobs", here.client.describe_moves(&status)).await?;
+    if status.jobs.iter().any(|job| job.state == state::RUNNING) {
         return Ok(());
     }
-    let targets = Vec::from_iter(moves.iter().map(|(key, to)| (key, Some(&to[..]))));
-    let results = here.ask("add replicas", here.client.alter_reassignments(&targets, true)).await?;
-    for topic in set_of(moves.iter().map(|((topic, _), _)| topic)) {
-        tracing::info!(topic, "adding replicas, so that the copy is as safe as its source");
+    let usable = here.usable_brokers().await.len();
+    let mut topics_by_factor: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+    for (name, goal) in goals {
+        let goal = goal.min(usable);
+        if here.client.cached_topic(name).is_some_and(|topic| factor(&topic) < goal) {
+            topics_by_factor.entry(goal).or_default().push(name.to_owned());
+        }
     }
-    results.into_iter().try_for_each(|((topic, index), result)| {
-        result.map_err(|error| here.failed(format_args!("add replicas to {topic}-{index}"), &error))
-    })
+    // One job runs at a time, so the topics with another factor wait for a later round.
+    let Some((factor, mut topics)) = topics_by_factor.pop_first() else { return Ok(()) };
+    topics.truncate(GROWING_TOPICS);
+    match start_job(here, topics, factor).await {
+        Err(error) if error.code == Some(ErrorCode::ReassignmentInProgress) => Ok(()),
+        outcome => outcome,
+    }
 }
 
-/// The new replicas of the next partitions. A partition that is being moved is left alone.
-async fn plan(
-    mirror: &Mirror,
-    survey: &Survey,
-    goals: &BTreeMap<&str, usize>,
-) -> Result<Vec<(TopicPartition, Vec<BrokerId>)>> {
-    let here = &mirror.here;
-    let brokers = here.usable_brokers().await;
-    let moving = here.ask("list the reassignments", here.client.list_reassignments()).await?;
-    // A move that has just ended has changed the replicas.
-    let names = Vec::from_iter(goals.keys().copied().take(GROWING_PARTITIONS));
-    here.look_up(&names).await?;
-    let mut load = BTreeMap::new();
-    for topic in survey.topics.iter().filter_map(|topic| here.client.cached_topic(&topic.name)) {
-        for id in topic.partitions.iter().flat_map(|one| &one.replicas) {
-            *load.entry(*id).or_default() += 1;
-        }
+/// Lets the controller plan where the new replicas go, and starts the job.
+async fn start_job(here: &Side, topics: Vec<String>, factor: usize) -> Result<()> {
+    let request = DescribeMovesRequest {
+        goal: goal::ASSIGN,
+        topics,
+        replication_factor: factor as i32,
+        ..Default::default()
+    };
+    let mut plan = here.ask("plan more replicas", here.client.describe_moves(&request)).await?;
+    // A partition that already has more replicas keeps them.
+    plan.moves.retain(|one| one.after.len() > one.before.len());
+    if plan.moves.is_empty() {
+        return Ok(());
     }
-    let mut moves = Vec::new();
-    for topic in names.into_iter().filter_map(|name| here.client.cached_topic(name)) {
-        for one in &topic.partitions {
-            let key = (topic.name.clone(), one.index);
-            if moves.len() + moving.len() < GROWING_PARTITIONS && !moving.contains_key(&key) {
-                let to = grown(&one.replicas, goals[topic.name.as_str()], &brokers, &mut load);
-                moves.extend((to != one.replicas).then_some((key, to)));
-            }
-        }
+    let request = AlterMovesRequest {
+        action: action::START,
+        job_id: here.client.host().random.uuid(),
+        title: format!("{} by a mirror", plan.title),
+        moves: plan.moves.iter().map(wanted_move).collect(),
+        ..Default::default()
+    };
+    here.ask("add replicas", here.client.alter_moves(&request)).await?;
+    for topic in set_of(plan.moves.iter().map(|one| &one.topic)) {
+        tracing::info!(topic, "adding replicas, so that the copy is as safe as its source");
     }
-    Ok(moves)
+    Ok(())
 }

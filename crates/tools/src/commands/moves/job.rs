@@ -2,19 +2,16 @@
 
 use std::time::Duration;
 
+use millrace_client::admin::moves::wanted_move;
 use millrace_client::{ClientError, ClusterClient};
 use millrace_command_support::failure::Failure;
 use millrace_command_support::moves::jobs;
 use millrace_command_support::stop::Stop;
 use millrace_host::Backoff;
 use millrace_model::{ErrorCode, Uuid};
-use millrace_protocol::messages::alter_moves_request::{
-    AlterMovesRequest, WantedMove, WantedPlace,
-};
+use millrace_protocol::messages::alter_moves_request::AlterMovesRequest;
 use millrace_protocol::messages::describe_moves_request::DescribeMovesRequest;
-use millrace_protocol::messages::describe_moves_response::{
-    DescribeMovesResponse, DescribedJob, PlannedMove,
-};
+use millrace_protocol::messages::describe_moves_response::{DescribeMovesResponse, DescribedJob};
 use millrace_protocol::moves::{action, state};
 
 use super::meter::Meter;
@@ -92,7 +89,7 @@ pub async fn start(
         title: plan.title.clone(),
         throttle: pace.throttle.or_else(|| running.map(|job| job.throttle)).unwrap_or(-1),
         batch: pace.batch.unwrap_or(-1),
-        moves: plan.moves.iter().map(wanted).collect(),
+        moves: plan.moves.iter().map(wanted_move).collect(),
         ..Default::default()
     };
     Ok(Some(match running {
@@ -116,21 +113,6 @@ pub async fn wait(
     };
     let changed = conclude(&ended, plan);
     changed.map_err(|failure| failure.with_exit_code(stop.exit_code().unwrap_or(1)))
-}
-
-fn wanted(planned: &PlannedMove) -> WantedMove {
-    let places =
-        planned.directories.iter().map(|one| WantedPlace::new(one.broker_id, one.directory_id));
-    WantedMove {
-        topic_id: planned.topic_id,
-        partition_index: planned.partition_index,
-        before: planned.before.clone(),
-        after: planned.after.clone(),
-        directories: places.collect(),
-        bytes: planned.bytes,
-        is_urgent: planned.is_urgent,
-        ..Default::default()
-    }
 }
 
 async fn follow(cluster: &ClusterClient, id: Uuid) -> Result<DescribedJob, Failure> {
