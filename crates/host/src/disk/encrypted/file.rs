@@ -20,7 +20,10 @@ use crate::{DiskFile, Mutex};
 const BLOCK_BYTES: usize = 16;
 
 /// Bytes that are copied, encrypted and written at a time, so that they stay in the processor's cache.
-const PIECE_BYTES: usize = 256 << 10;
+const CACHED_PIECE_BYTES: usize = 256 << 10;
+
+/// The same for writes that pass by the page cache. Each piece waits for a round trip to the disk.
+const DIRECT_PIECE_BYTES: usize = 2 << 20;
 
 pub(super) struct EncryptedFile {
     inner: Arc<dyn DiskFile>,
@@ -171,20 +174,21 @@ impl EncryptedFile {
         &self,
         bufs: &[Bytes],
         offset: u64,
+        piece_bytes: usize,
         write: impl Fn(&[Bytes], u64) -> io::Result<()>,
     ) -> io::Result<()> {
         let total: usize = bufs.iter().map(Bytes::len).sum();
         let header_bytes = if offset == 0 { HEADER_BYTES as usize } else { 0 };
-        let mut buffer = Vec::with_capacity(header_bytes + total.min(PIECE_BYTES));
+        let mut buffer = Vec::with_capacity(header_bytes + total.min(piece_bytes));
         let keystream =
             if offset == 0 { self.begin_anew(&mut buffer)? } else { self.keystream_to_append()? };
-        let mut parts = bufs.iter().flat_map(|buf| buf.chunks(PIECE_BYTES)).peekable();
+        let mut parts = bufs.iter().flat_map(|buf| buf.chunks(piece_bytes)).peekable();
         let mut position = offset;
         while parts.peek().is_some() {
             // Only the first piece of a file has bytes before it: the header.
             let start = buffer.len();
             while let Some(part) =
-                parts.next_if(|part| buffer.len() + part.len() <= start + PIECE_BYTES)
+                parts.next_if(|part| buffer.len() + part.len() <= start + piece_bytes)
             {
                 buffer.extend_from_slice(part);
             }
@@ -229,11 +233,15 @@ impl DiskFile for EncryptedFile {
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
-        self.write_with(bufs, offset, |piece, at| self.inner.write_at(piece, at))
+        self.write_with(bufs, offset, CACHED_PIECE_BYTES, |piece, at| {
+            self.inner.write_at(piece, at)
+        })
     }
 
     fn write_uncached(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
-        self.write_with(bufs, offset, |piece, at| self.inner.write_uncached(piece, at))
+        self.write_with(bufs, offset, DIRECT_PIECE_BYTES, |piece, at| {
+            self.inner.write_uncached(piece, at)
+        })
     }
 
     fn write_keeping_ciphertext(&self, bufs: &[Bytes], offset: u64) -> io::Result<Ciphertext> {

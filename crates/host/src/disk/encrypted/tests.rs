@@ -75,6 +75,20 @@ fn any_range_reads_as_it_was_written() {
 }
 
 #[test]
+fn a_direct_write_takes_as_many_round_trips_as_in_a_plain_file() {
+    let machine = Machine::new(1);
+    let disk = machine.start();
+    let batches = Vec::from_iter((0..15).map(|number| Bytes::from(vec![number; 200_000])));
+    open(&disk).write_uncached(&batches[..5], 0).unwrap();
+    assert_eq!(machine.sim.uncached_writes(), 1);
+    open(&disk).write_uncached(&batches[5..], 1_000_000).unwrap();
+    assert_eq!(machine.sim.uncached_writes(), 2);
+    open(&disk).write_uncached(&batches, 3_000_000).unwrap();
+    assert_eq!(machine.sim.uncached_writes(), 4, "a piece has at most 2 MiB");
+    assert_eq!(content(&disk).unwrap(), batches.concat().repeat(2));
+}
+
+#[test]
 fn a_file_takes_no_append_after_a_cut_or_a_start() {
     let machine = Machine::new(1);
     let disk = machine.start();
