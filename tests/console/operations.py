@@ -190,6 +190,11 @@ def a_reassignment_is_previewed_and_started(tab: Tab, cluster: Cluster) -> None:
     cluster.prints(["topics", "--describe", "--topic", "ledger-copy"],
                    *(f"Partition: {index}\tLeader: {target[0]}\tReplicas: {target}\t" for index, target in enumerate(targets)))
     assert tab.page.request.fetch(sent.value).status == 409, "the preview is out of date"
+    body = json.loads(sent.value.post_data or "")
+    first = body["items"][0]
+    for items, words in (([first | {"partition": 2}], "no partition ledger-copy-2"), ([first] * 501, "500")):
+        refusal = tab.page.request.fetch(sent.value, data=json.dumps(body | {"items": items}))
+        assert not refusal.ok and words in refusal.text(), refusal.text()
     expect(tab.other(cluster.open_url + "#/moves").button("Move a topic")).to_be_disabled()
     cluster.tool("topics", "--delete", "--topic", "ledger-copy")
 
