@@ -1,6 +1,6 @@
 """What a rebalance costs a librdkafka producer with a steady load. Needs root, FUSE and confluent-kafka.
 
-    tests/run figures moves [--mebibytes 1024] [--partitions 12] [--rate 1000] [--rounds 3] [--throttle RATE] [--local]
+    tests/run figures moves [--mebibytes 512] [--partitions 12] [--rate 1000] [--rounds 3] [--throttle RATE] [--local]
 
 Three brokers have a topic of this size with three replicas, and a fourth broker joins. Each round measures the producer at
 rest, and then while a job runs: a rebalance in odd rounds, and its rollback in even rounds. The producer writes records of
@@ -27,7 +27,7 @@ def cells(waits: list[Wait]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    for option, default in {"mebibytes": 1024, "partitions": 12, "rate": 1000, "rounds": 3}.items():
+    for option, default in {"mebibytes": 512, "partitions": 12, "rate": 1000, "rounds": 3}.items():
         parser.add_argument(f"--{option}", type=int, default=default)
     parser.add_argument("--throttle")
     parser.add_argument("--local", action="store_true")
