@@ -10,7 +10,7 @@ pub fn factor(topic: &TopicMetadata) -> usize {
     topic.partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(1)
 }
 
-/// The factor that a mirror of this topic gets. The mirror never removes a replica, so an unusual
+/// The factor to which an existing mirror of this topic grows. The mirror never removes a replica, so an unusual
 /// factor counts only if a partition has it with all replicas in sync, which proves that no move inflates it.
 pub fn proven_factor(source: &TopicMetadata) -> usize {
     let factor = factor(source);

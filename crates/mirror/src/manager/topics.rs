@@ -9,7 +9,7 @@ use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateT
 use tokio::sync::Notify;
 
 use super::agreement::Agreement;
-use crate::core::replicas::proven_factor;
+use crate::core::replicas::factor;
 use crate::core::topic_settings::{self, is_own};
 use crate::erasures::Marks;
 use crate::error::{Error, Result};
@@ -91,7 +91,7 @@ pub async fn plan(
         let is_compacted =
             value_of(&entries, POLICY).is_some_and(|policy| policy.contains("compact"));
         let tombstones = value_of(&entries, TOMBSTONES).filter(|_| is_compacted);
-        let replicas = proven_factor(&offer.topics[name]).min(brokers);
+        let replicas = factor(&offer.topics[name]).min(brokers);
         let replicas = replicas.max(defaults.replication_factor.unwrap_or(1)) as i16;
         let topic = NewTopic {
             name: mirror.settings.name_here(name),
