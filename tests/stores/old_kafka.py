@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type:
 import processes
 from mirrors import in_folder, say
 from processes import until
-from single_broker import BINARY, Broker, serves
+from single_broker import BINARY, Broker, exchange
 from stores import CACHE
 
 # What docs/start/from-kafka.md gives for this version.
@@ -95,7 +95,7 @@ class OldKafka:
         self.start("zookeeper", "org.apache.zookeeper.server.ZooKeeperServerMain", 32, lambda: accepts(zookeeper), {
             "dataDir": folder / "zookeeper", "clientPortAddress": "127.0.0.1", "clientPort": zookeeper, "forceSync": "no"})
         self.zookeeper = zookeeper
-        self.start_broker = lambda: self.start("kafka", "kafka.Kafka", 192, lambda: serves(port, 0), {
+        self.start_broker = lambda: self.start("kafka", "kafka.Kafka", 192, lambda: names_controller(port), {
             "broker.id": 1, "listeners": f"PLAINTEXT://{self.bootstrap}", "log.dirs": self.data, "auto.create.topics.enable": "false",
             "zookeeper.connect": f"127.0.0.1:{zookeeper}", "zookeeper.session.timeout.ms": session_ms,
             "offsets.topic.num.partitions": 1, "offsets.topic.replication.factor": 1, "transaction.state.log.num.partitions": 1,
@@ -146,6 +146,13 @@ class OldKafka:
 def accepts(port: int) -> bool:
     with socket.create_connection(("127.0.0.1", port), 5):
         return True
+
+
+def names_controller(port: int) -> bool:
+    """Kafka answers Metadata before it knows itself. After such an answer, librdkafka waits in vain for a controller."""
+    answer = exchange(port, 3, 1, False, struct.pack(">i", 0))
+    # The answer begins with the number of brokers, and ends with the controller's id and an empty list of topics.
+    return answer.startswith(struct.pack(">i", 1)) and answer.endswith(struct.pack(">ii", 1, 0))
 
 
 def millrace(bootstrap: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
