@@ -6,6 +6,7 @@
     light         300 records/s of 1 KiB. Neither system is short of CPU, so this is the fair load for latency
     steady        5,000 records/s
     end-to-end    the same, until a consumer has the record
+    small-records 300,000 records/s of 100 bytes, from the producers of the floods
     flood-1k      2 producers as fast as they can, with a linger of 5 ms and batches of 256 KiB
     flood-100b    the same with records of 100 bytes
     flood-long    flood-1k for five times as long, so that the disk must take what the page cache has taken
@@ -65,6 +66,10 @@ def steady(run: Run) -> None:
 
 def end_to_end(run: Run) -> None:
     paced("end to end", "e2e --throughput 5000", run)
+
+
+def small_records(run: Run) -> None:
+    paced("small records", f"{FLOOD} --record-size 100 --throughput 300000", run)
 
 
 def flood(name: str, record_bytes: int, run: Run, length: float = 1) -> None:
@@ -235,6 +240,7 @@ WORKLOADS = [
     Workload("light", RECORDS, light, rehearse_records, WITH_PAGE_CACHE),
     Workload("steady", RECORDS, steady, rehearse_records, WITH_PAGE_CACHE),
     Workload("end-to-end", RECORDS, end_to_end, rehearse_records, WITH_PAGE_CACHE),
+    Workload("small-records", RECORDS, small_records, rehearse_records, WITH_PAGE_CACHE),
     Workload("producers", "The cost of a batch", producers, rehearse_records, MILLRACE_ALONE),
     Workload("connections", STARTS, connections, rehearse_records),
     Workload("partitions", "Many partitions", partitions, rehearse_partitions, WITH_PAGE_CACHE),
