@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type:
 import processes
 from mirrors import in_folder, say
 from processes import until
-from single_broker import BINARY, Broker, exchange
+from single_broker import BINARY, Answer, Broker, exchange
 from stores import CACHE
 
 # What docs/start/from-kafka.md gives for this version.
@@ -150,9 +150,10 @@ def accepts(port: int) -> bool:
 
 def names_controller(port: int) -> bool:
     """Kafka answers Metadata before it knows itself. After such an answer, librdkafka waits in vain for a controller."""
-    answer = exchange(port, 3, 1, False, struct.pack(">i", 0))
-    # The answer begins with the number of brokers, and ends with the controller's id and an empty list of topics.
-    return answer.startswith(struct.pack(">i", 1)) and answer.endswith(struct.pack(">ii", 1, 0))
+    answer = Answer(exchange(port, 3, 1, False, struct.pack(">i", 0)))
+    brokers = [(answer.take("i"), answer.text(), answer.take("i"), answer.text())[0] for _ in answer.items()]
+    controller = answer.take("i")
+    return controller in brokers
 
 
 def millrace(bootstrap: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
