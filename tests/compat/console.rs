@@ -16,6 +16,9 @@ use crate::tools::Printed;
 /// How long a tool may take for all of it.
 const TOOL_LIMIT: Duration = Duration::from_secs(300);
 
+/// The console producer gives a request up after 1.5 s, and logs a warning. A JVM on a busy machine can take that long to send one.
+const PATIENT: [&str; 2] = ["--request-timeout-ms", "30000"];
+
 /// The text that goes in and must come out.
 const TEXT_BYTES: u64 = 100 << 20;
 
@@ -74,6 +77,7 @@ fn keys_and_values(bench: &mut Bench) {
     }
     let bootstrap = bench.bootstrap();
     let mut producer = vec!["--bootstrap-server", &bootstrap, "--topic", "console"];
+    producer.extend(PATIENT);
     producer.extend([
         "--reader-property",
         "parse.key=true",
@@ -167,7 +171,7 @@ fn hundred_megabytes(bench: &mut Bench) {
     let output = folder.path().join("out");
     let lines = write_text(&input).to_string();
     let bootstrap = bench.bootstrap();
-    let producer = ["--bootstrap-server", &bootstrap, "--topic", "text"];
+    let producer = [&["--bootstrap-server", &bootstrap, "--topic", "text"][..], &PATIENT].concat();
     let log = piped(bench.own_jvm("kafka-console-producer.sh", &producer), &input, &said);
     bench.note_log("kafka-console-producer.sh", &log);
     let consumer = [

@@ -167,7 +167,7 @@ def a_job_outlives_its_command_and_is_cancelled(tab: Tab, cluster: Cluster) -> N
 
 def a_reassignment_is_previewed_and_started(tab: Tab, cluster: Cluster) -> None:
     cluster.create("ledger-copy", assignment="1,1")
-    cluster.write("ledger-copy", "entry")
+    cluster.write("ledger-copy", "entry", partition=0)
     tab.go("moves")
     tab.click("Move a topic")
     tab.fill({"Topic": "ledger-copy", "Replication factor": "3"})
