@@ -35,10 +35,12 @@ pub async fn grow(mirror: &Mirror, survey: &Survey, offer: &Offer, default: usiz
     if goals.is_empty() {
         return Ok(());
     }
-    // The plan would be refused, or its job would replace one of the balancer.
     let status = DescribeMovesRequest::default();
     let status = here.ask("list the jobs", here.client.describe_moves(&status)).await?;
-    if status.jobs.iter().any(|job| job.state == state::RUNNING) {
+    // The plan would be refused, or its job would replace one of the balancer.
+    let is_busy = status.jobs.iter().any(|job| job.state == state::RUNNING);
+    // An operator who has paused the balancer wants no moves that start by themselves.
+    if is_busy || status.is_paused {
         return Ok(());
     }
     let usable = here.usable_brokers().await.len();
