@@ -6,12 +6,14 @@
 
 mod balancer;
 mod layout;
+mod leader_turns;
 mod reports;
 mod room;
 mod step;
 
 pub use balancer::{Balancer, Triggers, title_of};
 pub use layout::{layout, state_of};
+pub use leader_turns::LeaderTurns;
 pub use reports::{BrokerReport, DirectoryReport, FutureReport, ReplicaReport, Reports};
 pub use room::check_fit;
 pub use step::{Relocation, Survey, next_step};

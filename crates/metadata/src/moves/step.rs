@@ -2,16 +2,18 @@
 //! controller continues where the former one stopped.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use millrace_model::limits::MAX_LISTED_PARTITIONS;
 use millrace_model::{BrokerId, DirectoryId, PartitionId};
 use millrace_placement::{Move, Obstacle};
 
+use super::leader_turns::LeaderTurns;
 use super::reports::Reports;
 use super::room::Rooms;
 use crate::balancer_rules::interruption;
 use crate::decide::JobStep;
-use crate::image::Image;
+use crate::image::{Image, Topic};
 use crate::job::Pace;
 use crate::partition::SharedState;
 
@@ -41,6 +43,8 @@ pub struct Survey {
     pub relocations: Vec<Relocation>,
     /// The number of the job's moves that are in flight and not blocked, those that begin now included.
     pub moving: usize,
+    /// The time until the last move has its turn to change the leader.
+    pub left_turns: Duration,
     /// The bytes that the job has yet to copy.
     pub left_bytes: u64,
     /// Why the first of the blocked moves cannot begin or end.
@@ -56,25 +60,43 @@ enum Stage {
     Failed(String),
 }
 
-/// `requested` has the moves between directories that this controller has already asked for.
-pub fn next_step(image: &Image, reports: &Reports, requested: &BTreeSet<Relocation>) -> Survey {
+/// A move that has yet to begin its next stage.
+struct WaitingMove<'a> {
+    planned: &'a Move,
+    now: &'a SharedState,
+    /// The topic whose turn the move needs.
+    paced: Option<&'a Topic>,
+}
+
+/// `requested` has the moves between directories that this controller has already asked for. The moves that begin take
+/// their `turns`.
+pub fn next_step(
+    image: &Image,
+    reports: &Reports,
+    requested: &BTreeSet<Relocation>,
+    turns: &mut LeaderTurns,
+) -> Survey {
     let mut rooms = Rooms::of(image, reports);
     let mut survey = Survey::default();
     survey.step.stopped = rooms.overflowing(image);
     let Some(job) = image.job() else { return survey };
     survey.step.job = Some(job.id);
     let mut waiting = Vec::new();
+    // The moves that lack only the election of their preferred leader, and have had no turn.
+    let mut electing = Vec::new();
     let mut weight = 0;
     for planned in image.job_moves() {
         let id = planned.partition;
         let partition = image.partition(id);
+        let paced = partition.and_then(|now| topic_of_turn(image, planned, now, job.pace));
         match partition
             .map_or(Stage::Complete, |now| stage(planned, now, reports, requested, image))
         {
-            Stage::Complete if survey.step.ended.len() < MAX_LISTED_PARTITIONS => {
-                survey.step.ended.push(id)
-            }
-            Stage::Complete => {}
+            Stage::Complete => match paced {
+                Some(topic) if planned.from == planned.to => electing.push((id, topic)),
+                _ if survey.step.ended.len() < MAX_LISTED_PARTITIONS => survey.step.ended.push(id),
+                _ => {}
+            },
             Stage::Failed(reason) => survey.step.stopped.push((id, reason)),
             Stage::Copying(left) => {
                 survey.left_bytes = survey.left_bytes.saturating_add(left);
@@ -86,25 +108,65 @@ pub fn next_step(image: &Image, reports: &Reports, requested: &BTreeSet<Relocati
             }
             Stage::Waiting => {
                 survey.left_bytes = survey.left_bytes.saturating_add(planned.copied_bytes());
-                waiting.extend(partition.map(|now| (&**planned, &**now)));
+                let paced =
+                    paced.filter(|_| partition.is_some_and(|now| now.target() != planned.to));
+                waiting.extend(partition.map(|now| WaitingMove { planned, now, paced }));
             }
         }
     }
+    let topics = waiting.iter().filter_map(|one| one.paced);
+    survey.left_turns = turns.wait_of(topics.chain(electing.iter().map(|(_, topic)| *topic)));
     if let Some(why) = interruption(image).filter(|_| job.is_automatic && !waiting.is_empty()) {
         survey.obstacle = Some(why);
         return survey;
     }
-    waiting.sort_by_key(|(planned, _)| (!planned.is_urgent, planned.copied_bytes()));
-    for (planned, now) in waiting {
+    for WaitingMove { planned, now, paced } in in_order(waiting) {
+        if paced.is_some_and(|topic| !turns.is_free(topic)) {
+            continue;
+        }
         if weight + weight_of(planned, job.pace) > window(job.pace) {
             break;
         }
         match begin(image, planned, now, &mut rooms, &mut survey) {
-            Ok(()) => weight += weight_of(planned, job.pace),
+            Ok(()) => {
+                weight += weight_of(planned, job.pace);
+                if let Some(topic) = paced {
+                    turns.take(topic);
+                }
+            }
             Err(why) => drop(survey.obstacle.get_or_insert(why)),
         }
     }
+    for (id, topic) in electing {
+        if survey.step.ended.len() < MAX_LISTED_PARTITIONS && turns.is_free(topic) {
+            turns.take(topic);
+            survey.step.ended.push(id);
+        }
+    }
     survey
+}
+
+/// Small moves come before large ones. But the turns go to the large ones first, which then copy while the others have theirs.
+fn in_order(mut waiting: Vec<WaitingMove<'_>>) -> Vec<WaitingMove<'_>> {
+    waiting.sort_by_key(|WaitingMove { planned, paced, .. }| {
+        let bytes = i128::from(planned.copied_bytes());
+        (!planned.is_urgent, if paced.is_some() { -bytes } else { bytes })
+    });
+    waiting
+}
+
+/// The topic whose turn a move needs, because the move will change the leader. A repair does not wait.
+fn topic_of_turn<'a>(
+    image: &'a Image,
+    planned: &Move,
+    now: &SharedState,
+    pace: Pace,
+) -> Option<&'a Topic> {
+    let is_repair = || planned.is_urgent || !planned.from.iter().all(|id| image.is_active(*id));
+    if pace.throttle.is_some() || now.leader.as_ref() == planned.to.first() || is_repair() {
+        return None;
+    }
+    image.topic(planned.partition.topic).map(|topic| &**topic)
 }
 
 fn window(pace: Pace) -> usize {

@@ -45,7 +45,7 @@ fn reports(image: &Image, free_mib: u64) -> Reports {
     Reports(image.brokers().filter(|one| one.is_active()).map(|one| report(one.id)).collect())
 }
 
-/// A job that moves all partitions to the brokers `to`.
+/// A job that moves all partitions to the brokers `to`. Its throttle lets their leaders change at the same time.
 fn job(id: u128, title: &str, image: &Image, to: &[i32]) -> NewJob {
     let planned = |(partition, state): (PartitionId, &Partition)| {
         let directories = Vec::new();
@@ -61,6 +61,7 @@ fn job(id: u128, title: &str, image: &Image, to: &[i32]) -> NewJob {
     NewJob {
         id: uuid(id),
         title: title.into(),
+        pace: Pace { throttle: Some(100 * MIB), batch: None },
         moves: image.partitions().map(planned).collect(),
         ..NewJob::default()
     }
@@ -73,7 +74,8 @@ fn submit(image: &mut Image, new: &NewJob) -> Result<Uuid, Refusal> {
 /// Takes the next step on an image that has been through a snapshot, as a new controller would.
 fn step(image: &mut Image, free_mib: u64) -> Survey {
     assert_eq!(Image::decode_snapshot(image.encode_snapshot()).as_ref(), Ok(&*image));
-    let survey = next_step(image, &reports(image, free_mib), &BTreeSet::new());
+    let survey =
+        next_step(image, &reports(image, free_mib), &BTreeSet::new(), &mut LeaderTurns::default());
     commit(image, |image| take_step(image, &survey.step, uuid(99), NOW));
     survey
 }
@@ -118,8 +120,10 @@ fn edited(image: &Image, id: i32, edit: impl FnOnce(&mut Broker)) -> Image {
 #[test]
 fn a_job_moves_a_few_partitions_at_a_time_and_elects_their_leaders() {
     let image = &mut start();
-    let new =
-        NewJob { pace: Pace { throttle: None, batch: Some(2) }, ..job(1, "drain", image, &[3, 2]) };
+    let new = NewJob {
+        pace: Pace { throttle: Some(MIB), batch: Some(2) },
+        ..job(1, "drain", image, &[3, 2])
+    };
     assert_eq!([submit(image, &new), submit(image, &new)], [Ok(uuid(1)), Ok(uuid(1))]);
     for (started, ended) in [(2, 0), (1, 2), (0, 1)] {
         let survey = step(image, 900);
@@ -135,6 +139,88 @@ fn a_job_moves_a_few_partitions_at_a_time_and_elects_their_leaders() {
         (image.job(), outcome(image).job.dropped, outcome(image).is_cancelled),
         (None, 0, false)
     );
+}
+
+/// The times at which the moves of a job begin, in tenths of a second. The controller looks once in each tenth.
+fn starts_of(mut image: Image, new: &NewJob) -> Vec<usize> {
+    submit(&mut image, new).unwrap();
+    let mut turns = LeaderTurns::default();
+    let mut starts = Vec::new();
+    for tenth in 0..1_000 {
+        let survey = next_step(&image, &reports(&image, 900), &BTreeSet::new(), &mut turns);
+        assert_eq!(survey.obstacle, None);
+        starts.extend(survey.step.started.iter().map(|_| tenth));
+        commit(&mut image, |image| take_step(image, &survey.step, uuid(99), NOW));
+        catch_up(&mut image);
+        if image.job().is_none() {
+            return starts;
+        }
+        turns.pass(Duration::from_millis(100));
+    }
+    panic!("the job does not end");
+}
+
+#[test]
+fn with_the_default_throttle_the_partitions_of_a_topic_take_turns_to_change_their_leaders() {
+    let unthrottled =
+        |image: &Image, to| NewJob { pace: Pace::default(), ..job(1, "drain", image, to) };
+    assert_eq!(starts_of(start(), &unthrottled(&start(), &[3, 2])), [0, 36, 76]);
+
+    let with = |image: &Image, id, name, count| {
+        with_topic(image, id, name, vec![partition(&[1, 2], &[1, 2]); count])
+    };
+    let two_topics = with(&start(), 2, "u", 2);
+    assert_eq!(
+        starts_of(two_topics.clone(), &unthrottled(&two_topics, &[3, 2])),
+        [0, 0, 36, 36, 76]
+    );
+
+    let large = with(&cluster(&[1, 2]), 1, "t", 1_000);
+    let starts = starts_of(large.clone(), &unthrottled(&large, &[2, 1]));
+    assert_eq!(starts.iter().filter(|tenth| (100..110).contains(*tenth)).count(), 20);
+    assert_eq!((starts.len(), starts.last()), (1_000, Some(&495)));
+}
+
+#[test]
+fn elections_take_turns_too() {
+    let image = with_topic(&cluster(&[1, 2]), 1, "t", vec![partition(&[1, 2], &[2, 1]); 3]);
+    for (throttle, ended) in [(None, 1), (Some(MIB), 3)] {
+        let mut image = image.clone();
+        let new =
+            NewJob { pace: Pace { throttle, batch: None }, ..job(1, "rebalance", &image, &[1, 2]) };
+        submit(&mut image, &new).unwrap();
+        assert_eq!(step(&mut image, 900).step.ended.len(), ended);
+        assert_eq!(image.partitions().filter(|(_, now)| now.leader == Some(b(1))).count(), ended);
+    }
+}
+
+#[test]
+fn the_largest_move_gets_the_first_turn_and_the_job_knows_the_time_until_the_last() {
+    let image = &mut start();
+    let mut new = NewJob { pace: Pace::default(), ..job(1, "drain", image, &[3, 2]) };
+    Arc::make_mut(&mut new.moves[1]).bytes += 1;
+    submit(image, &new).unwrap();
+    let survey = step(image, 900);
+    assert_eq!(survey.step.started, [new.moves[1].partition]);
+    assert_eq!(survey.left_turns, Duration::from_secs(8));
+}
+
+#[test]
+fn a_move_needs_no_turn_if_it_keeps_its_leader_or_is_a_repair_or_has_an_explicit_throttle() {
+    let unthrottled = NewJob { pace: Pace::default(), ..job(1, "drain", &start(), &[3, 4]) };
+    let mut lost = fenced(&start(), &[2]);
+    submit(&mut lost, &unthrottled).unwrap();
+    assert_eq!(step(&mut lost, 900).step.started.len(), 3);
+
+    let throttled = job(1, "drain", &start(), &[3, 2]);
+    let same_leader = NewJob { pace: Pace::default(), ..job(1, "drain", &start(), &[1, 3]) };
+    let mut urgent = NewJob { pace: Pace::default(), ..throttled.clone() };
+    for planned in &mut urgent.moves {
+        Arc::make_mut(planned).is_urgent = true;
+    }
+    for new in [throttled, same_leader, urgent] {
+        assert_eq!(starts_of(start(), &new), [0, 0, 0]);
+    }
 }
 
 #[test]
@@ -234,7 +320,7 @@ fn a_move_that_kafkas_api_cancels_is_not_started_again() {
 #[test]
 fn an_operator_replaces_the_job_of_the_balancer_and_plans_from_its_targets() {
     let image = &mut start();
-    let pace = Pace { throttle: None, batch: Some(2) };
+    let pace = Pace { throttle: Some(MIB), batch: Some(2) };
     submit(image, &NewJob { is_automatic: true, pace, ..job(1, "relief", image, &[1, 3]) })
         .unwrap();
     step(image, 900);
@@ -317,7 +403,9 @@ fn a_step_of_the_balancer_starts_no_move_if_a_second_broker_has_failed_since_it_
     let mut new = NewJob { is_automatic: true, ..job(1, "relief", &image, &[1, 3]) };
     new.moves.truncate(3);
     submit(&mut image, &new).unwrap();
-    let step = next_step(&image, &reports(&image, 900), &BTreeSet::new()).step;
+    let step =
+        next_step(&image, &reports(&image, 900), &BTreeSet::new(), &mut LeaderTurns::default())
+            .step;
     for (down, started) in [(&[4][..], 3), (&[2, 4], 0)] {
         let mut image = fenced(&image, down);
         commit(&mut image, |image| take_step(image, &step, uuid(99), NOW));

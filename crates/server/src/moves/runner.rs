@@ -9,7 +9,7 @@ use millrace_config::broker;
 use millrace_data_path::node::Node;
 use millrace_data_path::node::move_state::JobProgress;
 use millrace_metadata::decide::{JobStep, take_step};
-use millrace_metadata::moves::{Relocation, Survey, next_step};
+use millrace_metadata::moves::{LeaderTurns, Relocation, Survey, next_step};
 use millrace_metadata::{Image, Job, JobOutcome};
 use millrace_model::Uuid;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,6 +42,8 @@ struct Watch {
     job: Option<Uuid>,
     /// The moves between directories that brokers have been asked for.
     requested: BTreeSet<Relocation>,
+    turns: LeaderTurns,
+    looked_at: Option<Instant>,
     blocked_since: Option<Instant>,
     /// The bytes that were left at recent times, the oldest first.
     samples: VecDeque<(Instant, u64)>,
@@ -101,8 +103,10 @@ impl Watch {
         let reports = reports::of_moving(node, image, Vec::from_iter(relocating).into_iter()).await;
         let seen = image.clone();
         let requested = self.requested.clone();
-        let mut survey =
-            node.host.service.blocking(move || next_step(&seen, &reports, &requested)).await;
+        let mut turns = self.turns_at(node.host.clock.now());
+        let choose = move || (next_step(&seen, &reports, &requested, &mut turns), turns);
+        let mut survey;
+        (survey, self.turns) = node.host.service.blocking(choose).await;
         if let Some(job) = job {
             let now = node.host.clock.now();
             survey.step.gives_up = self.reason_to_give_up(node, &survey, now);
@@ -121,6 +125,13 @@ impl Watch {
         if is_over || !survey.step.is_empty() {
             decide(node, survey.step).await;
         }
+    }
+
+    /// Takes the turns out of this watch, as they stand `now`.
+    fn turns_at(&mut self, now: Instant) -> LeaderTurns {
+        let mut turns = std::mem::take(&mut self.turns);
+        turns.pass(now - self.looked_at.replace(now).unwrap_or(now));
+        turns
     }
 
     fn reason_to_give_up(&mut self, node: &Node, survey: &Survey, now: Instant) -> Option<String> {
@@ -143,6 +154,11 @@ impl Watch {
         let (since, earlier) = self.samples.front().copied().unwrap_or((now, left_bytes));
         let gained = u128::from(earlier.saturating_sub(left_bytes));
         let left_ms = (u128::from(left_bytes) * (now - since).as_millis()).checked_div(gained);
+        let turns_ms = survey.left_turns.as_millis();
+        let left_ms = match left_ms {
+            Some(copying_ms) => Some(copying_ms.max(turns_ms)),
+            None => (left_bytes == 0 && turns_ms > 0).then_some(turns_ms),
+        };
         let is_losing = gained == 0 && left_bytes > 0 && now - since >= RATE_SPAN;
         let losing = is_losing.then(|| match job.pace.throttle {
             Some(rate) => format!(

@@ -24,7 +24,8 @@ const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::fr
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct Pace {
     /// Limit the bytes per second that each broker sends and receives for the moves, for example
-    /// 50000000 or 50M [default: millrace.move.bytes.per.second more than producers write]
+    /// 50000000 or 50M [default: millrace.move.bytes.per.second more than producers write, and
+    /// changes of leader are spaced out]
     #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
     pub throttle: Option<i64>,
     /// How many partitions move at a time [default: 50, and more if they are small]
