@@ -84,13 +84,13 @@ def replicas_are_kept_or_added(old: Site, _: Site) -> None:
     # The topics are now as release 0.5.0 left them: with one replica, in a cluster that has room for two.
     target.do("moves pause")
     target.add_broker()
-    source.do("topics create later --replication-factor 2")
-    source.do("topics create single --replication-factor 1")
-    mirror.do("wait")
-    source.do("topics create next-round")
-    mirror.do("wait")
+    for topic, factor in (("later", 2), ("single", 1)):
+        source.do(f"topics create {topic} --replication-factor {factor}")
+        until("the mirror has made another round", lambda: topic in target.do("topics list").split())
     assert "by a mirror" not in target.do("moves status")
+    until("wait names the pause", lambda: "balancer is paused" in printed(*mirror.line("wait", "--timeout-ms", "2s"))[1])
     target.do("moves resume")
+    mirror.do("wait")
     until("the replicas are added", lambda: target.in_sync("orders") == target.in_sync("_mirror-wide") == {2})
     until("the job ends", lambda: "by a mirror is complete" in target.do("moves status"))
     assert [target.in_sync(topic) for topic in ("later", "single", "forced")] == [{2}, {1}, {1}]

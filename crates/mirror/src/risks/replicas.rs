@@ -38,7 +38,9 @@ pub async fn assess(
             (Level::Obstacle, cause, remedy)
         } else {
             let cause = format!("the copy has {} replica(s)", present?);
-            (Level::Pending, cause, "a running mirror adds the missing replicas")
+            let remedy = "a running mirror adds the missing replicas, unless this cluster's \
+                          balancer is paused; see `millrace moves status`";
+            (Level::Pending, cause, remedy)
         };
         let problem = format!("the {whose} has the replication factor {needed}, but {cause}");
         Some(risk(&name, level, problem, remedy))
