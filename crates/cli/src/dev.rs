@@ -21,6 +21,7 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 use millrace_command_support::failure::Failure;
+use millrace_config::{Config, Sources};
 use tokio::net::TcpSocket;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -74,6 +75,9 @@ pub struct DevArgs {
     /// A web site whose pages may call the gateways, as http://localhost:5173; may be repeated
     #[arg(long, value_name = "URL", conflicts_with = "no_gateways")]
     gateway_origin: Vec<String>,
+    /// A setting for all brokers in this run, as auto.create.topics.enable=false; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = properties::given_setting)]
+    config: Vec<(String, String)>,
 }
 
 /// Runs the command: until it is interrupted, or every broker has ended.
@@ -139,7 +143,11 @@ async fn serve(
             }
             text += &properties::of_gateways(http, mqtt, schemas, &args.gateway_origin);
         }
+        let text = properties::with_settings(&text, &args.config);
         BrokerFolder::new(&cluster.directory, id).prepare(&text, &cluster_id).await?;
+    }
+    if !args.config.is_empty() {
+        args.warn_of_settings(cluster)?;
     }
     supervisor.start().await?;
     leaders::balance(cluster).await?;
@@ -152,6 +160,18 @@ impl DevArgs {
         let default = || running::user_folder("XDG_DATA_HOME", ".local/share");
         let directory = self.data.clone().or_else(default);
         directory.ok_or_else(|| Failure::new("there is no home directory; name one with --data"))
+    }
+
+    /// Shows the brokers' warnings about `--config`, such as that of a misspelt name. The logs are only in files.
+    fn warn_of_settings(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let file = BrokerFolder::new(&cluster.directory, 1).properties();
+        let sources = Sources::with_file(&file, Default::default());
+        let loaded = sources.and_then(|sources| Config::load(&sources));
+        let (_, warnings) = loaded.map_err(|error| Failure::new(error.to_string()))?;
+        let is_given =
+            |warning: &&String| self.config.iter().any(|(name, _)| warning.contains(name));
+        warnings.iter().filter(is_given).for_each(|warning| eprintln!("WARN: {warning}"));
+        Ok(())
     }
 
     /// The port of the console, if there is a console. With 0 the system chooses one.

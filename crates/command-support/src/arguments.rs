@@ -1,17 +1,19 @@
 //! Reads command lines as leniently as Kafka's tools do: an option may be cut short or have one
-//! dash, and its value may begin with a dash.
+//! dash, and its value may begin with a dash. Beyond that, sizes and durations may have [`units`].
 
 use std::ffi::{OsStr, OsString};
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 
 use crate::failure::Failure;
+use crate::units;
 
 /// Reads `arguments`, of which the first names the program.
 pub fn parse(grammar: Command, mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = lenient(grammar);
     spell_out(&grammar, &mut arguments);
+    remove_units(&grammar, &mut arguments);
     grammar.try_get_matches_from(&arguments).map_err(|error| {
         let is_version = error.kind() == ErrorKind::DisplayVersion;
         let with_value = arguments.windows(2).find(|pair| is_version_flag(&pair[0]) && is_value(&pair[1]));
@@ -23,9 +25,19 @@ pub fn parse(grammar: Command, mut arguments: Vec<OsString>) -> Result<ArgMatche
                 );
                 clap::Error::raw(ErrorKind::TooManyValues, sentence)
             }
-            _ => error,
+            _ => with_advice_on_units(error),
         }
     })
+}
+
+fn with_advice_on_units(mut error: clap::Error) -> clap::Error {
+    // For example `--wait <SECONDS>`.
+    let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let advice = option.split(['<', '>']).nth(1).and_then(units::advice);
+    if let Some(advice) = advice.filter(|_| error.kind() == ErrorKind::ValueValidation) {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+    }
+    error
 }
 
 /// Whether a word is `--version`, its beginning, or its letter.
@@ -104,6 +116,44 @@ fn spell_out(mut command: &Command, arguments: &mut [OsString]) {
     }
 }
 
+/// Turns `--timeout-ms 5s` into `--timeout-ms 5000`.
+fn remove_units(mut command: &Command, arguments: &mut [OsString]) {
+    let mut arguments = arguments.iter_mut().skip(1).take_while(|word| **word != "--").peekable();
+    while let Some(word) = arguments.next() {
+        let Some(bare) = word.to_str().and_then(|text| text.strip_prefix("--")) else {
+            command = command.find_subcommand(&*word).unwrap_or(command);
+            continue;
+        };
+        let (name, value) =
+            bare.split_once('=').map_or((bare, None), |(name, value)| (name, Some(value)));
+        let Some(option) = meant_option(command, name) else { continue };
+        let plain = |value: &str| units::plain_option(option.get_value_names()?.first()?, value);
+        if let Some(value) = value {
+            if let Some(plain) = plain(value) {
+                *word = format!("--{name}={plain}").into();
+            }
+            continue;
+        }
+        // An option with several values takes the words up to the next option.
+        let takes_one = takes_next_word(option);
+        let mut room =
+            option.get_num_args().map_or_else(|| takes_one.into(), |count| count.max_values());
+        while let Some(next) = arguments.next_if(|next| room > 0 && (takes_one || is_value(next))) {
+            room -= 1;
+            if let Some(plain) = next.to_str().and_then(plain) {
+                *next = plain.into();
+            }
+        }
+    }
+}
+
+/// The option with this name, or else one whose name begins so. If several begin so, the line is refused anyway.
+fn meant_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    let begins_so = |option: &&Arg| option.get_long().is_some_and(|long| long.starts_with(name));
+    let exact = command.get_arguments().find(|option| is_named(option, name));
+    exact.or_else(|| command.get_arguments().find(begins_so))
+}
+
 /// Parses the arguments of one verb from a line in which blanks separate them. For tests.
 ///
 /// # Panics
@@ -123,6 +173,33 @@ mod tests {
         topic: String,
         #[arg(long, num_args = 1..)]
         several: Vec<String>,
+    }
+
+    #[derive(clap::Args, Debug, PartialEq)]
+    struct Measured {
+        #[arg(long, value_name = "MS")]
+        timeout: Option<i64>,
+        #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
+        settings: Vec<String>,
+        #[arg(long)]
+        key: Option<String>,
+        words: Vec<String>,
+    }
+
+    #[test]
+    fn only_the_values_of_sizes_and_durations_lose_their_units() {
+        for line in ["--timeout 5s", "--timeout=5s", "-timeout 5s", "--time 5s", "--timeout 5000"] {
+            assert_eq!(super::parse_args::<Measured>(line).timeout, Some(5_000), "{line}");
+        }
+        let line = "--settings a.ms=1s b=1s c.bytes=1K --key --timeout 5s -- --timeout 5s";
+        let words = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let expected = Measured {
+            timeout: None,
+            settings: words("a.ms=1000 b=1s c.bytes=1024"),
+            key: Some("--timeout".to_owned()),
+            words: words("5s --timeout 5s"),
+        };
+        assert_eq!(super::parse_args::<Measured>(line), expected);
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub mod stop;
 pub mod table;
 pub mod topic_filter;
 pub mod txn_diagnosis;
+pub mod units;
 mod wait_notice;
 
 use futures::future::LocalBoxFuture;

@@ -11,21 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 
 use super::limits::{LOCK_LIMIT, POLL_INTERVAL, START_LIMIT, wait_until};
+use super::properties::OWN_SETTINGS;
 use super::running::{self, Cluster, NODES};
 use crate::console;
-
-/// The variables, behind their prefix, of the properties that tell the brokers apart.
-const OWN_VARIABLES: [&str; 9] = [
-    "NODE_ID",
-    "BROKER_ID",
-    "PROCESS_ROLES",
-    "LOG_DIR",
-    "LOG_DIRS",
-    "METADATA_LOG_DIR",
-    "LISTENERS",
-    "ADVERTISED_LISTENERS",
-    "CONTROLLER_QUORUM_VOTERS",
-];
 
 /// A broker prints this when it serves clients.
 const READY: &str = "Kafka Server started";
@@ -215,7 +203,7 @@ pub fn at(path: &Path, error: &io::Error) -> Failure {
 /// id, directory or address; the other `KAFKA_*` variables apply.
 pub fn broker_command(binary: &Path) -> Command {
     let mut command = Command::new(binary);
-    for name in OWN_VARIABLES {
+    for name in OWN_SETTINGS.map(|name| name.replace('.', "_").to_uppercase()) {
         command.env_remove(format!("KAFKA_{name}")).env_remove(format!("KAFKA_CFG_{name}"));
     }
     command

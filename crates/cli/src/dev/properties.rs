@@ -1,6 +1,9 @@
 //! The ports and the properties of the brokers.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use millrace_host::properties::escape_value;
 
 use super::folder::BrokerFolder;
 use super::running::Cluster;
@@ -10,6 +13,47 @@ use super::running::Cluster;
 const CONTROLLER_PORTS_FROM: u16 = 10_100;
 /// The distance from a broker's client port to its port for health and metrics.
 const HTTP_PORTS_FROM: u16 = 20_000;
+
+/// The settings that tell the brokers apart.
+pub const OWN_SETTINGS: [&str; 9] = [
+    "node.id",
+    "broker.id",
+    "process.roles",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "listeners",
+    "advertised.listeners",
+    "controller.quorum.voters",
+];
+
+/// The end of the names of the addresses of the console, the gateways and the health checks.
+const ADDRESS_END: &str = ".listener";
+
+/// Reads a value of `--config`.
+pub fn given_setting(text: &str) -> Result<(String, String), String> {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
+    let (name, value) = pair.filter(|(name, _)| is_name(name)).ok_or("write NAME=VALUE")?;
+    if OWN_SETTINGS.contains(&name) || name.ends_with(ADDRESS_END) {
+        return Err(format!(
+            "each broker needs its own {name}, which `millrace dev` chooses; use its other options, or run a \
+             broker from your own file with `millrace start`"
+        ));
+    }
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// The properties in `text`, with the `given` settings in place of those of the same name. Of two given ones, the later counts.
+pub fn with_settings(text: &str, given: &[(String, String)]) -> String {
+    let given = BTreeMap::from_iter(given.iter().map(|(name, value)| (name.as_str(), value)));
+    let stays =
+        |line: &&str| line.split_once('=').is_none_or(|(name, _)| !given.contains_key(name));
+    let added = given.iter().map(|(name, value)| format!("{name}={}", escape_value(value)));
+    text.lines().filter(stays).map(str::to_owned).chain(added).map(|line| line + "\n").collect()
+}
 
 /// All ports of broker `id`, but that of the console.
 pub fn ports(cluster: &Cluster, id: u16) -> [u16; 3] {

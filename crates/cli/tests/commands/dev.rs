@@ -224,6 +224,44 @@ fn no_acknowledged_record_is_lost_when_each_leader_is_killed_under_load() {
 }
 
 #[test]
+fn settings_are_given_for_one_run_and_may_have_units() {
+    let user = User::new();
+    let given = "--nodes 1 --config log.retention.ms=2d --config num.partitions=2 --config num.partitions=5 \
+                 --config group.initial.rebalance.delay.ms=7 --config nmu.partitions=3";
+    let dev = user.start_dev(given);
+    assert!(dev.output().contains("nmu.partitions"), "{}", dev.output());
+    let server = "--bootstrap-server $SERVER";
+    let of_broker = format!("millrace configs {server} --describe --broker 1 --all");
+    user.check(&of_broker, 0, "log.retention.ms=172800000");
+    user.check(&of_broker, 0, "group.initial.rebalance.delay.ms=7");
+    user.check(
+        &format!("millrace topics {server} create t --config segment.bytes=64M"),
+        0,
+        "Created",
+    );
+    let alter = "--alter --topic t --add-config retention.ms=12h,retention.bytes=1GB";
+    user.check(&format!("millrace configs {server} {alter}"), 0, "");
+    for setting in [
+        "PartitionCount: 5",
+        "segment.bytes=67108864",
+        "retention.ms=43200000",
+        "retention.bytes=1000000000",
+    ] {
+        user.wait_printed(&format!("millrace topics {server} describe t"), setting);
+    }
+    user.check(&format!("millrace consume t {server} --timeout-ms 5M"), 1, "ms, s, m, h, d or w");
+    user.check("millrace dev stop --data 'my data'", 0, "");
+    drop(dev);
+
+    let dev = format!("millrace dev --nodes 1 --data 'my data' --port {}", user.port);
+    user.check(&format!("{dev} --config node.id=4"), 1, "each broker needs its own node.id");
+    user.check(&format!("{dev} --config num.partitions"), 1, "write NAME=VALUE");
+    user.check(&format!("{dev} --config num.partitions=many"), 1, "num.partitions");
+    let _dev = user.start_dev("--nodes 1");
+    user.check(&of_broker, 0, "group.initial.rebalance.delay.ms=0");
+}
+
+#[test]
 fn only_a_development_build_says_that_it_is_one() {
     let user = User::new();
     let dev = user.start_dev("--nodes 1 --no-console");

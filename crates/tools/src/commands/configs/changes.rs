@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::units;
 use millrace_host::properties;
 
 use crate::admin::Given;
@@ -81,7 +82,8 @@ impl Changes {
 fn parse_list(list: &str) -> Result<BTreeMap<String, String>, Failure> {
     let parse = |pair| match split_outside_brackets(pair, '=')[..] {
         [key, value] => {
-            Ok((key.trim().to_owned(), value.replace(['[', ']'], "").trim().to_owned()))
+            let value = value.replace(['[', ']'], "").trim().to_owned();
+            Ok((key.trim().to_owned(), units::plain_setting(key, &value).unwrap_or(value)))
         }
         _ => Err(Failure::new(
             "requirement failed: Invalid entity config: all configs to be added must be in the \

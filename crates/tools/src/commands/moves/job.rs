@@ -26,7 +26,7 @@ pub struct Pace {
     /// Limit the bytes per second that each broker sends and receives for the moves, for example
     /// 50000000 or 50M [default: millrace.move.bytes.per.second more than producers write, and
     /// changes of leader are spaced out]
-    #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
+    #[arg(long, value_name = "BYTES/S", value_parser = clap::value_parser!(i64).range(1..))]
     pub throttle: Option<i64>,
     /// How many partitions move at a time [default: 50, and more if they are small]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..=500))]
@@ -165,24 +165,4 @@ fn conclude(job: &DescribedJob, plan: &DescribeMovesResponse) -> Result<usize, F
     }
     let elections = plan.moves.iter().filter(|planned| planned.before == planned.after).count();
     Ok(job.moves as usize - unelected.min(elections))
-}
-
-fn parse_rate(text: &str) -> Result<i64, &'static str> {
-    let units = [("K", 10), ("M", 20), ("G", 30), ("", 0)];
-    let rate = units.into_iter().find_map(|(unit, shift)| {
-        text.to_uppercase().strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(1 << shift)
-    });
-    rate.filter(|rate| *rate > 0)
-        .ok_or("expected bytes per second above 0, optionally with K, M or G for powers of 1024")
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_rate_may_have_a_unit() {
-        assert_eq!(["7", "2k", "50M"].map(super::parse_rate), [Ok(7), Ok(2048), Ok(50 << 20)]);
-        for wrong in ["", "0", "-1", "M", "1.5G", "9999999999999G"] {
-            assert!(super::parse_rate(wrong).is_err(), "{wrong}");
-        }
-    }
 }
