@@ -166,3 +166,22 @@ fn conclude(job: &DescribedJob, plan: &DescribeMovesResponse) -> Result<usize, F
     let elections = plan.moves.iter().filter(|planned| planned.before == planned.after).count();
     Ok(job.moves as usize - unelected.min(elections))
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+    use millrace_command_support::arguments;
+
+    #[test]
+    fn a_rate_may_have_a_unit() {
+        let rate = |text: &str| {
+            let grammar = super::Pace::augment_args(clap::Command::new("verb"));
+            let line = ["verb", "--throttle", text].map(Into::into);
+            arguments::parse(grammar, line.into()).ok()?.get_one::<i64>("throttle").copied()
+        };
+        assert_eq!(["7", "2k", "50M", "1.5G"].map(rate), [7, 2048, 50 << 20, 3 << 29].map(Some));
+        for wrong in ["", "0", "0M", "-1", "M", "9999999999999G"] {
+            assert_eq!(rate(wrong), None, "{wrong}");
+        }
+    }
+}
