@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_testkit::{Process, wait};
 use millrace_tests::groups::OFFSETS;
@@ -17,8 +17,10 @@ use crate::bench::{Bench, MINUTE, python};
 use crate::exactly_once::start_jvm;
 use crate::programs::go_binary;
 
-pub const CASES: &[Case] =
-    &[("queues::workers_drain_a_queue_while_they_and_each_broker_are_killed", drain)];
+pub const CASES: &[Case] = &[
+    ("queues::workers_drain_a_queue_while_they_and_each_broker_are_killed", drain),
+    ("queues::java_and_librdkafka_workers_see_the_retry_delay", retry_delay),
+];
 
 /// The name of the topic and of its share group.
 const QUEUE: &str = "jobs";
@@ -135,6 +137,47 @@ fn drain(bench: &mut Bench) {
         if empty.count() == PARTITIONS as usize { Ok(()) } else { Err(table) }
     });
     judge(&queue, &dead_letters(&bench.bootstrap()));
+}
+
+/// A job that is always released waits 2 s and then 4 s, and a later job passes it.
+fn retry_delay(bench: &mut Bench) {
+    if !millrace_testkit::Options::three().system.is_millrace() {
+        return;
+    }
+    let bootstrap = bench.bootstrap();
+    for language in ["java", "python"] {
+        let queue = format!("delayed-{language}");
+        let tool = |line: String| bench.cluster.tool_output(&line).expect("the command works");
+        tool(format!("queue create {queue} --partitions 1 --deliveries 3 --retry-delay 2s"));
+        let worker = if language == "java" {
+            start_jvm(bench, &queue, &["QueueWorker", &bootstrap, &queue, "1"])
+        } else {
+            let mut command = python("confluent_queue.py");
+            command.args([&bootstrap, &queue]);
+            Process::start(command, &bench.cluster.folder().join(format!("{queue}.log")))
+        };
+        let producer: BaseProducer = client(&bootstrap).create().expect("a producer");
+        let send = |job: &str| {
+            producer.send(BaseRecord::<(), _>::to(&queue).payload(job)).expect("there is room");
+            producer.flush(MINUTE).expect("the brokers take the job");
+        };
+        let wait_done = |jobs: usize| {
+            wait::until("the worker to finish a job", MINUTE, || {
+                if printed(&worker, "done").len() == jobs { Ok(()) } else { Err(worker.output()) }
+            });
+        };
+        send("plain");
+        wait_done(1);
+        let began = Instant::now();
+        send("poison");
+        send("plain");
+        wait_done(2);
+        wait::until("the dead letter", MINUTE, || {
+            let described = tool(format!("queue describe {queue}"));
+            if described.contains("dead letters  1") { Ok(()) } else { Err(described) }
+        });
+        assert!(began.elapsed() >= Duration::from_secs(6), "{language}: {:?}", began.elapsed());
+    }
 }
 
 /// Each job was accepted or is a dead letter, and none was confirmed twice.

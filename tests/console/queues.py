@@ -33,6 +33,9 @@ def a_queue_shows_its_dead_letters(tab: Tab, cluster: Cluster) -> None:
     tab.follow("dlq.jobs")
     tab.titled("dlq.jobs")
 
+    millrace(cluster, "queue redrive jobs --offset 1")
+    tab.revisit("groups/jobs", "1 dead letter waits in dlq.jobs.")
+
     # The topic keeps the letters that were sent back, but they do not wait any more.
     millrace(cluster, "queue redrive jobs")
     reject(1, waiting=1)

@@ -281,7 +281,7 @@ def test_the_proxy_describes_assigns_and_commits(one: Caller) -> None:
 
 
 def test_any_gateway_settles_the_records_of_a_queue(nodes: Nodes, one: Caller) -> None:
-    output_of(BINARY, "queue", "create", "jobs", "--bootstrap-server", f"127.0.0.1:{nodes[0][0].port}")
+    output_of(BINARY, "queue", "create", "jobs", "--retry-delay", "0", "--bootstrap-server", f"127.0.0.1:{nodes[0][0].port}")
     one.ok("POST", "/v1/topics/jobs?lines&partition=0", b"a\nb\nc\n")
 
     def receive(limit: int) -> Any:

@@ -62,7 +62,10 @@ pub fn group(broker: &Settings, own: &Properties) -> Vec<Described> {
         let inherited = row.synonyms.iter().flat_map(|name| broker_synonyms(broker, &[name]));
         described(row, own_value(row, own, Source::Group).into_iter().chain(inherited))
     };
-    properties(Scope::Group).map(describe).collect()
+    // A group that uses no setting of Millrace looks as it does in Kafka.
+    let is_shown =
+        |row: &&Property| !row.name.starts_with("millrace.") || own.contains_key(row.name);
+    properties(Scope::Group).filter(is_shown).map(describe).collect()
 }
 
 /// All settings of a client metrics subscription.

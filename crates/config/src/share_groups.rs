@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::valid::split_list;
 use crate::{Key, Settings, broker, one_group};
 
 /// A group's setting, and the broker's settings for its lowest and its highest value.
@@ -62,6 +63,13 @@ pub(crate) fn check(given: &Settings, own: &BTreeMap<String, String>) -> Result<
             <= heartbeat_ms.unwrap_or_else(|| given.get(broker::GROUP_SHARE_HEARTBEAT_INTERVAL_MS))
     {
         return Err(format!("{session} must be greater than {heartbeat}"));
+    }
+    let redriven = one_group::MILLRACE_SHARE_REDRIVEN;
+    let mut ranges = own.get(redriven.name).into_iter().flat_map(|text| split_list(text));
+    if ranges.any(|range| range.split(':').count() != 3) {
+        return Err(format!(
+            "{redriven} must list ranges of the form TOPIC-ID:PARTITION:FIRST-LAST"
+        ));
     }
     let topic = one_group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
     if own.get(topic.name).is_some_and(|name| name.starts_with("__")) {

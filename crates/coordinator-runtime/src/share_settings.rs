@@ -9,6 +9,9 @@ use millrace_metadata::{Image, Resource, ResourceKind, feature_names};
 use millrace_model::{Timestamp, special_timestamps};
 use millrace_queue::Rules;
 
+/// The default of `millrace.share.retry.delay.max.ms`.
+const MAX_RETRY_DELAY_MS: i32 = 600_000;
+
 /// A group's own values by name.
 type Own = BTreeMap<String, String>;
 
@@ -68,6 +71,9 @@ impl QueueSettings {
                 .unwrap_or_else(|| given.get(broker::GROUP_SHARE_RECORD_LOCK_DURATION_MS)),
             allows_renewal: !is(one_group::SHARE_RENEW_ACKNOWLEDGE_ENABLE.name, "false"),
             has_dead_letters: level >= 2 && !topic.is_empty(),
+            retry_delay_ms: number(own, one_group::MILLRACE_SHARE_RETRY_DELAY_MS).unwrap_or(0),
+            max_retry_delay_ms: number(own, one_group::MILLRACE_SHARE_RETRY_DELAY_MAX_MS)
+                .unwrap_or(MAX_RETRY_DELAY_MS),
         };
         QueueSettings {
             rules,

@@ -83,7 +83,7 @@ impl Window {
             counts[*verdict as usize] += length(&run.offsets).unsigned_abs();
             match verdict {
                 Verdict::Gap | Verdict::Accept => run.state = State::Finished,
-                Verdict::Release => run.state = rules.released(run.count),
+                Verdict::Release => run.state = rules.released(run.count, now),
                 Verdict::Reject => run.state = rules.given_up(Cause::Rejected),
                 Verdict::Renew => *deadline = rules.deadline(now),
             }

@@ -67,7 +67,7 @@ impl Window {
     pub fn next_available(&self, rules: &Rules) -> Option<Offset> {
         let again = self.runs.iter().find(|run| run.state == State::Available);
         again.map(|run| run.offsets.start).or_else(|| {
-            let has_room = self.unfinished() < rules.max_locks;
+            let has_room = self.free_locks(rules) > 0;
             (has_room && length(&(self.start..self.end())) < MAX_SPAN).then(|| self.end())
         })
     }
@@ -91,7 +91,7 @@ impl Window {
         rules: &Rules,
     ) -> Selection {
         let fresh_from = self.end();
-        let mut free_locks = rules.max_locks - self.unfinished();
+        let mut free_locks = self.free_locks(rules);
         let again = self.runs.iter().filter(|run| run.state == State::Available);
         let again = again.map(|run| (run.offsets.clone(), run.count));
         let fresh = fresh_from..Offset(self.start.get().saturating_add(MAX_SPAN));
@@ -229,6 +229,8 @@ mod tests {
         lock_duration_ms: 30_000,
         allows_renewal: true,
         has_dead_letters: false,
+        retry_delay_ms: 0,
+        max_retry_delay_ms: 0,
     };
 
     fn lock(window: &mut Window, offsets: Range<i64>) {

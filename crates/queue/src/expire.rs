@@ -17,26 +17,50 @@ pub struct DeadLetter {
 }
 
 impl Window {
-    /// When the next lock ends; `None` if no record is locked.
+    /// When the next lock or delay ends; `None` if there is none.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let deadlines = self.runs.iter().filter_map(|run| match run.state {
-            State::Acquired { deadline, .. } => Some(deadline),
+            State::Acquired { deadline, .. } | State::Delayed(deadline) => Some(deadline),
             _ => None,
         });
         deadlines.min()
     }
 
-    /// Ends the locks whose time is over, and returns their number.
+    /// Ends the locks and the delays whose time is over, and returns the number of locks.
     pub fn expire(&mut self, rules: &Rules, now: Timestamp) -> u64 {
-        self.unlock(rules, |_, deadline| deadline <= now)
+        let is_due = |state: &State| matches!(state, State::Delayed(until) if *until <= now);
+        if self.runs.iter().any(|run| is_due(&run.state)) {
+            self.rewrite([(self.start..self.end(), ())], |run, ()| {
+                if is_due(&run.state) {
+                    run.state = State::Available;
+                }
+            });
+        }
+        self.unlock(rules, now, |_, deadline| deadline <= now)
     }
 
     /// Ends all locks of a member, and returns their number.
-    pub fn release(&mut self, member: &str, rules: &Rules) -> u64 {
-        self.unlock(rules, |holder, _| holder == member)
+    pub fn release(&mut self, member: &str, rules: &Rules, now: Timestamp) -> u64 {
+        self.unlock(rules, now, |holder, _| holder == member)
     }
 
-    fn unlock(&mut self, rules: &Rules, ends: impl Fn(&str, Timestamp) -> bool) -> u64 {
+    /// Delays each record that has failed before, since a snapshot does not say how long it has waited (QUEUE-27).
+    pub fn restart_delays(&mut self, rules: &Rules, now: Timestamp) {
+        self.rewrite([(self.start..self.end(), ())], |run, ()| {
+            if run.state == State::Available {
+                run.state = rules.retried(run.count, now);
+            }
+        });
+        // The next snapshot has this leader's epoch, so a later load does not delay the records once more.
+        self.version += u64::from(self.next_deadline().is_some());
+    }
+
+    fn unlock(
+        &mut self,
+        rules: &Rules,
+        now: Timestamp,
+        ends: impl Fn(&str, Timestamp) -> bool,
+    ) -> u64 {
         let is_ending = |state: &State| match state {
             State::Acquired { member, deadline } => ends(member, *deadline),
             _ => false,
@@ -47,7 +71,7 @@ impl Window {
             self.rewrite([(self.start..self.end(), ())], |run, ()| {
                 if is_ending(&run.state) {
                     unlocked += length(&run.offsets).unsigned_abs();
-                    run.state = rules.released(run.count);
+                    run.state = rules.released(run.count, now);
                 }
             });
         }
@@ -59,7 +83,7 @@ impl Window {
         let mut lost = 0;
         if self.start < log_start {
             self.rewrite([(self.start..log_start, ())], |run, ()| {
-                if run.state == State::Available {
+                if matches!(run.state, State::Available | State::Delayed(_)) {
                     lost += length(&run.offsets).unsigned_abs();
                     run.state = State::Finished;
                 }

@@ -7,6 +7,12 @@ pub const MAX_SPAN: i64 = 1 << 30;
 /// the highest limit of locks, a snapshot then stays within [`MAX_SAVED_RANGES`].
 pub const MAX_EXTRA_LOCKS: i64 = 10_000;
 
+/// Records of one partition that wait for their retry, and do not count toward `share.partition.max.record.locks`.
+pub const MAX_DELAYED_RECORDS: i64 = 10_000;
+
+/// Locked and delayed records together. Each may need two ranges of a snapshot, with the finished records after it.
+pub const MAX_UNFINISHED_RECORDS: i64 = MAX_SAVED_RANGES as i64 / 2 - MAX_EXTRA_LOCKS;
+
 /// Ranges of one snapshot. Each takes up to 21 bytes, and a snapshot must fit a batch of 1 MiB.
 pub const MAX_SAVED_RANGES: usize = 45_000;
 

@@ -120,7 +120,7 @@ impl Run {
             State::Acquired { .. } if Planted::AcquiredSavedAsFinished.is_here() => {
                 (SavedState::Finished, 0)
             }
-            State::Available => (SavedState::Available, self.count),
+            State::Available | State::Delayed(_) => (SavedState::Available, self.count),
             State::Acquired { .. } => (SavedState::Available, self.count - 1),
             State::Archiving(cause) => (SavedState::Archiving(cause), self.count),
             State::Finished => (SavedState::Finished, 0),

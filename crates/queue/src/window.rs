@@ -7,6 +7,11 @@ use std::sync::Arc;
 
 use millrace_model::{Offset, Timestamp};
 
+use crate::limits::{MAX_DELAYED_RECORDS, MAX_UNFINISHED_RECORDS};
+
+/// A delay is rounded up by at most this part of it.
+const DELAY_STEPS: i64 = 16;
+
 /// The settings of a group that a window obeys. They may differ from one call to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
@@ -20,6 +25,10 @@ pub struct Rules {
     pub allows_renewal: bool,
     /// Whether the group has a dead-letter topic (KIP-1191).
     pub has_dead_letters: bool,
+    /// `millrace.share.retry.delay.ms`: how long a record waits after its first delivery. 0 is Kafka's behaviour.
+    pub retry_delay_ms: i32,
+    /// `millrace.share.retry.delay.max.ms`: where the doubling of that delay ends.
+    pub max_retry_delay_ms: i32,
 }
 
 /// Why a record becomes a dead letter.
@@ -60,6 +69,8 @@ pub(crate) enum State {
         member: Arc<str>,
         deadline: Timestamp,
     },
+    /// The record becomes available at this time (QUEUE-25).
+    Delayed(Timestamp),
     Archiving(Cause),
     /// Kafka's Acknowledged and Archived. If they were told apart, the finished records behind one
     /// slow record would need any number of runs.
@@ -78,8 +89,24 @@ impl Rules {
     }
 
     /// The state of a record whose lock ends without success.
-    pub(crate) fn released(&self, count: i16) -> State {
-        if count < self.delivery_limit { State::Available } else { self.given_up(Cause::Exhausted) }
+    pub(crate) fn released(&self, count: i16, now: Timestamp) -> State {
+        if count < self.delivery_limit {
+            self.retried(count, now)
+        } else {
+            self.given_up(Cause::Exhausted)
+        }
+    }
+
+    /// The state of a record that is to be delivered again, after `count` deliveries.
+    pub(crate) fn retried(&self, count: i16, now: Timestamp) -> State {
+        let first = i64::from(self.retry_delay_ms);
+        if first <= 0 || count <= 0 {
+            return State::Available;
+        }
+        let delay = (first << (count - 1).min(31)).min(first.max(self.max_retry_delay_ms.into()));
+        // Records that are released at about the same time get the same time, and so share one run.
+        let step = (delay / DELAY_STEPS).max(1);
+        State::Delayed(Timestamp((now.get() + delay + step - 1) / step * step))
     }
 }
 
@@ -112,9 +139,16 @@ impl Window {
         self.runs.last().map_or(self.start, |run| run.offsets.end)
     }
 
-    /// The records in the runs that are not finished.
-    pub(crate) fn unfinished(&self) -> i64 {
-        self.lag(self.end())
+    /// How many records may be delivered for the first time (QUEUE-14, QUEUE-26).
+    pub(crate) fn free_locks(&self, rules: &Rules) -> i64 {
+        let unfinished = self.lag(self.end());
+        if rules.retry_delay_ms <= 0 {
+            return rules.max_locks - unfinished;
+        }
+        let delayed = self.runs.iter().filter(|run| matches!(run.state, State::Delayed(_)));
+        let delayed: i64 = delayed.map(|run| length(&run.offsets)).sum();
+        let limit = rules.max_locks + delayed.min(MAX_DELAYED_RECORDS);
+        limit.min(MAX_UNFINISHED_RECORDS) - unfinished
     }
 
     /// Calls `change` for the runs within each of `ranges`, which ascend and do not overlap. Every

@@ -246,7 +246,7 @@ impl Walk {
                 );
             }
             Step::Close(member) => assert_eq!(
-                self.window.release(MEMBERS[member], &self.rules),
+                self.window.release(MEMBERS[member], &self.rules, Timestamp(self.now)),
                 self.unlock(|holder, _| holder == member)
             ),
             Step::DeleteRecords(more) => {
@@ -338,7 +338,7 @@ proptest! {
             window: Window::new(&Snapshot::default()),
             model: vec![(State::Available, 0); LOG_END],
             log: log.collect(),
-            rules: Rules { delivery_limit: 4, max_locks, lock_duration_ms: 20, allows_renewal: true, has_dead_letters: true },
+            rules: Rules { delivery_limit: 4, max_locks, lock_duration_ms: 20, allows_renewal: true, has_dead_letters: true, retry_delay_ms: 0, max_retry_delay_ms: 0 },
             now: 0,
             letters: Vec::new(),
         };

@@ -52,9 +52,7 @@ pub async fn restore_time(cluster: &ClusterClient) -> Result<Option<String>, Fai
 }
 
 async fn has_restore_times(cluster: &ClusterClient) -> Result<bool, Failure> {
-    let features = retry(cluster, || cluster.describe_all_features(None)).await;
-    let features = features.map_err(cannot("read the feature levels"))?;
-    Ok(features.iter().any(|feature| feature.name == FEATURE && feature.finalized >= LEVEL))
+    retry(cluster, || cluster.has_finalized_0_6()).await.map_err(cannot("read the feature levels"))
 }
 
 /// A broker's clock, since retention does not go by the clock of this machine.

@@ -51,7 +51,7 @@ fn dead_letters_go_back_once_with_their_keys_and_headers() {
     let node = Node::start(ALONE);
     check(
         &node,
-        "millrace queue create jobs --deliveries 2",
+        "millrace queue create jobs --deliveries 2 --retry-delay 0",
         0,
         &["the new topic jobs", "dlq.jobs"],
     );
@@ -341,4 +341,44 @@ fn a_queue_is_not_ready_while_its_dead_letter_topic_keeps_less() {
     expect(&node, &format!("{grant} AlterConfigs"));
     repeat_until(&node, "millrace queue create jobs", 0, "is ready");
     repeat_until(&node, "millrace configs --describe --topic dlq.jobs", 0, "max.message.bytes=");
+}
+
+#[test]
+fn a_single_dead_letter_goes_back_once_and_the_others_go_on_waiting() {
+    let node = Node::start(ALONE);
+    expect(&node, "millrace queue create jobs && seq 70 | millrace produce jobs");
+    expect(&node, &format!("{TAKE} --reject --max-messages 70"));
+    wait_for(&node, 0, 70);
+    // Offset 66 shares its lane with offset 2.
+    let single = "millrace queue redrive jobs --offset 66";
+    check(&node, single, 0, &["Sent 1 dead letter(s)"]);
+    wait_for(&node, 1, 69);
+    check(&node, single, 0, &["Sent 0 dead letter(s)", "1 left out"]);
+    check(&node, "millrace queue redrive jobs --offset 65-67", 0, &["Sent 2 dead letter(s)"]);
+    check(&node, "millrace queue redrive jobs --offset 70", 1, &["only offsets below 70"]);
+    wait_for(&node, 3, 67);
+    check(&node, "millrace queue redrive jobs", 0, &["Sent 67 dead letter(s)", "3 left out"]);
+    wait_for(&node, 70, 0);
+    check(&node, single, 1, &["use --again"]);
+    let again = "millrace consume jobs --partition 0 --offset 70 --max-messages 70 | sort -n";
+    assert_eq!(expect(&node, again), expect(&node, "seq 70"));
+}
+
+#[test]
+fn a_released_job_waits_also_after_a_restart_and_later_jobs_pass_it() {
+    let mut node = Node::start(ALONE);
+    expect(
+        &node,
+        "millrace queue create jobs --retry-delay 1h && echo failing | millrace produce jobs",
+    );
+    assert_eq!(expect(&node, &format!("{TAKE} --release --max-messages 1")), "failing\n");
+    for job in ["second", "third"] {
+        expect(&node, &format!("echo {job} | millrace produce jobs"));
+        assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1")).trim(), job);
+        wait_for(&node, 1, 0);
+        node.process.kill();
+        let line = crate::shell(node.folder.path(), "", "exec millrace start server.properties");
+        node.process = millrace_testkit::Process::start(line, &node.folder.path().join(job));
+        node.wait_logged("Kafka Server started");
+    }
 }

@@ -38,6 +38,12 @@ pub enum UpgradeType {
 }
 
 impl ClusterClient {
+    /// Whether the cluster runs Millrace, and has finalized its upgrade to release 0.6.0.
+    pub async fn has_finalized_0_6(&self) -> Result<bool, ClientError> {
+        let features = self.describe_all_features(None).await?;
+        Ok(features.iter().any(|one| one.name == "millrace.records.version" && one.finalized >= 11))
+    }
+
     /// The features of this node or of any node, in the order of their names.
     pub async fn describe_features(
         &self,

@@ -234,8 +234,9 @@ impl ShareSession {
         let partitions = queues.partitions.lock();
         let of_group = partitions.range(first..).take_while(|((group, _), _)| *group == self.group);
         for partition in of_group.filter_map(|(_, partition)| partition.upgrade()) {
-            let release =
-                |live: &mut Live| Some(live.loaded.as_mut()?.window.release(&self.member, &rules));
+            let release = |live: &mut Live| {
+                Some(live.loaded.as_mut()?.window.release(&self.member, &rules, queues.now()))
+            };
             if let Some(Some(1..)) = partition.if_live(release) {
                 partition.wakeup.notify_one();
             }

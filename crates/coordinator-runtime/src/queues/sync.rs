@@ -161,7 +161,7 @@ impl WindowRequest {
             match (operation, result, &mut live.loaded) {
                 (Operation::Save(saved), Ok(_), Some(loaded)) => loaded.stored = saved,
                 (_, Ok(Some(found)), None) => {
-                    live.loaded = Some(load(live, found, cut)?);
+                    live.loaded = Some(load(&partition, live, found, cut)?);
                     partition.wakeup.notify_one();
                 }
                 (_, Ok(Some(found)), Some(Loaded { stored, .. }))
@@ -193,11 +193,18 @@ impl WindowRequest {
 }
 
 /// The window of a stored state, without the offsets from `cut` or from the log end on.
-fn load(live: &mut Live, stored: ShareState, cut: Option<Offset>) -> Result<Loaded, ErrorCode> {
+fn load(
+    partition: &SharePartition,
+    live: &mut Live,
+    stored: ShareState,
+    cut: Option<Offset>,
+) -> Result<Loaded, ErrorCode> {
     live.offsets()?;
     let mut window = Window::new(&stored.snapshot);
     if let Some(cut) = cut {
         window.truncate(cut.min(live.replica.log().bounds().log_end));
+        let queues = &partition.queues;
+        window.restart_delays(&queues.settings_of(&partition.group).rules, queues.now());
     }
     Ok(Loaded { window, stored })
 }

@@ -8,7 +8,7 @@ use millrace_client::admin::configs::ConfigEntry;
 pub type Values = BTreeMap<String, String>;
 
 /// The beginnings of the settings of share groups.
-const PREFIXES: [&str; 2] = ["share.", "errors.deadletterqueue."];
+const PREFIXES: [&str; 3] = ["share.", "errors.deadletterqueue.", "millrace.share.retry."];
 /// These decide when a job is given up, so they are copied even if the group inherits them from its cluster.
 const INHERITED: [&str; 2] = ["share.delivery.count.limit", "share.record.lock.duration.ms"];
 /// The `ConfigSource` of a group's own setting.

@@ -5,6 +5,7 @@ mod create;
 mod delete;
 mod list;
 mod redrive;
+mod sent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ use millrace_model::{ErrorCode, Offset, set_of};
 use serde_json::{Value, json};
 
 use crate::admin::join;
+use sent::{Sent, Waiting};
 
 /// The names of the settings of queues.
 pub(crate) mod keys {
@@ -33,6 +35,9 @@ pub(crate) mod keys {
     pub const OFFSET_RESET: &str = "share.auto.offset.reset";
     pub const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
     pub const LOCK_DURATION: &str = "share.record.lock.duration.ms";
+    pub const RETRY_DELAY: &str = "millrace.share.retry.delay.ms";
+    pub const MAX_RETRY_DELAY: &str = "millrace.share.retry.delay.max.ms";
+    pub const REDRIVEN: &str = "millrace.share.redriven";
 }
 
 /// The end of the id of the share group whose start offsets say which dead letters were sent back.
@@ -249,16 +254,23 @@ impl Queue {
 
     /// The number of dead letters that no redrive has handled. After an error the command fails at its end.
     async fn count_dead_letters(&self) -> Option<i64> {
-        let waiting = self.waiting_letters(self.setting(keys::DEAD_LETTER_TOPIC)?).await;
-        let waiting = waiting.map_err(|why| failure::defer(why, || {})).ok()?;
-        Some(waiting.values().map(|range| range.end.get() - range.start.get()).sum())
+        let topic = self.setting(keys::DEAD_LETTER_TOPIC)?;
+        let counting = async {
+            let waiting = self.waiting_letters(topic).await?;
+            let all: i64 = waiting.values().map(|range| range.end.get() - range.start.get()).sum();
+            Ok::<_, Failure>(all - self.sent_singly(topic, &waiting).await?.count())
+        };
+        counting.await.map_err(|why| failure::defer(why, || {})).ok()
     }
 
-    /// The offsets of each partition of the dead-letter topic that no redrive has handled.
-    async fn waiting_letters(
-        &self,
-        topic: &str,
-    ) -> Result<BTreeMap<TopicPartition, std::ops::Range<Offset>>, Failure> {
+    /// Those of the `waiting` offsets that `redrive --offset` has sent.
+    async fn sent_singly(&self, topic: &str, waiting: &Waiting) -> Result<Sent, Failure> {
+        let Some(setting) = self.setting(keys::REDRIVEN) else { return Ok(Sent::default()) };
+        Ok(Sent::parse(setting, self.cluster.topic(topic).await?.id.0, waiting))
+    }
+
+    /// The offsets of each partition of the dead-letter topic from its bookmark on.
+    async fn waiting_letters(&self, topic: &str) -> Result<Waiting, Failure> {
         let failed = cannot(format!("read the dead letters of {} in {topic}", self.name));
         let starts = offsets_at(&self.cluster, topic, EARLIEST).await.map_err(&failed)?;
         let ends = offsets_at(&self.cluster, topic, LATEST).await.map_err(&failed)?;
@@ -287,6 +299,10 @@ async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
     let number = |key| queue.setting(key).and_then(|text| text.parse::<i64>().ok());
     let letter_line = letter_topic
         .map_or_else(|| "are dropped".to_owned(), |topic| format!("{} in {topic}", shown(letters)));
+    let delay = match number(keys::RETRY_DELAY) {
+        Some(ms @ 1..) => format!("{ms} ms, doubled with each delivery"),
+        _ => "none".to_owned(),
+    };
     let mut table = Table::new(&["TOPIC", "PARTITION", "START-OFFSET", "UNFINISHED"]);
     let mut partitions = Vec::new();
     for ((topic, index), ShareProgress { start, lag, .. }) in &queue.progress {
@@ -297,7 +313,7 @@ async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
     }
     let text = format!(
         "queue         {}\nworkers       {}\nunfinished    {}\ndead letters  {letter_line}\n\
-         limits        {} deliveries, each locked for {} ms\n\n{}",
+         limits        {} deliveries, each locked for {} ms\nretry delay   {delay}\n\n{}",
         queue.name,
         queue.workers,
         shown(lag),
@@ -313,6 +329,7 @@ async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
         "deadLetters": letters,
         "deliveryLimit": number(keys::DELIVERY_LIMIT),
         "lockDurationMs": number(keys::LOCK_DURATION),
+        "retryDelayMs": number(keys::RETRY_DELAY).unwrap_or(0),
         "partitions": Value::from(partitions),
     });
     output.print(text, &document);

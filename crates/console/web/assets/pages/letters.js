@@ -9,6 +9,8 @@ import { h } from "../ui/dom.js";
 import { banner, link, sentence } from "../ui/parts.js";
 
 const TOPIC_SETTING = "errors.deadletterqueue.topic.name";
+/** Lists the waiting letters that were sent singly, each range as `TOPIC-ID:PARTITION:FIRST-LAST`. */
+const SENT_SETTING = "millrace.share.redriven";
 /** The start offsets of the share group with this suffix say which letters were sent back. */
 const REDRIVE_SUFFIX = ".redrive";
 /** The most that the broker puts on a page. */
@@ -28,7 +30,8 @@ export async function deadLetters(group) {
     return notice("info", "Dead letters are dropped. To keep them, set ", setting, ".");
   }
   const place = link(topic, ["topics", topic]);
-  const waiting = await countWaiting(group, topic);
+  const sent = configs.items.find(({ name }) => name === SENT_SETTING)?.value ?? "";
+  const waiting = await countWaiting(group, topic, sent);
   if (waiting instanceof ApiError) {
     return waiting.code === "not_found"
       ? notice("bad", `Dead letters cannot be written: their topic ${topic} does not exist.`)
@@ -55,8 +58,9 @@ export async function deadLetters(group) {
  * The offsets of the dead-letter topic that no redrive has handled.
  * @param {string} group
  * @param {string} topic
+ * @param {string} sent The value of `SENT_SETTING`.
  */
-async function countWaiting(group, topic) {
+async function countWaiting(group, topic, sent) {
   const [partitions, bookmarks] = await Promise.all([
     allRows((page) => tryGet("topic", { ...page, topic })),
     allRows((page) => tryGet("group", { ...page, group: group + REDRIVE_SUFFIX })),
@@ -66,6 +70,11 @@ async function countWaiting(group, topic) {
   if (bookmarks instanceof ApiError && bookmarks.code !== "not_found") return bookmarks;
   const own = bookmarks instanceof ApiError ? [] : bookmarks.filter((row) => row.topic === topic);
   const handled = new Map(own.map(({ partition, committed }) => [partition, committed]));
+  const head = sent ? await tryGet("topic", { topic, skip: 0, limit: 1 }) : null;
+  if (head instanceof ApiError) return head;
+  const notes = [...sent.matchAll(/([^,:]+):(\d+):(\d+)-(\d+)/g)].filter(
+    ([, id]) => id === head?.id,
+  );
   let waiting = 0n;
   for (const { partition, start, end } of partitions) {
     if (start === null || end === null)
@@ -73,6 +82,10 @@ async function countWaiting(group, topic) {
     const bookmark = BigInt(handled.get(partition) ?? start);
     const next = bookmark > BigInt(start) ? bookmark : BigInt(start);
     if (next < BigInt(end)) waiting += BigInt(end) - next;
+    for (const [, , index, first = "", last = ""] of notes) {
+      const from = BigInt(first) > next ? BigInt(first) : next;
+      if (Number(index) === partition && from <= BigInt(last)) waiting -= BigInt(last) - from + 1n;
+    }
   }
   return waiting;
 }

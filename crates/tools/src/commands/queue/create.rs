@@ -1,6 +1,8 @@
 //! `millrace queue create`. It keeps what exists: records, progress, and the group's own settings
 //! that no option names.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, NewTopic};
@@ -18,6 +20,9 @@ const OF_TOPIC: i8 = 1;
 
 /// What a dead letter has more than its record: the broker's headers.
 const LETTER_HEADER_BYTES: i64 = 16 << 10;
+
+/// The four delays between five deliveries add up to 375 s, so a record outlasts an outage of five minutes.
+const DEFAULT_RETRY_DELAY_MS: u32 = 25_000;
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
@@ -39,6 +44,13 @@ pub(super) struct CreateArgs {
     /// 30000]
     #[arg(long, value_name = "MS")]
     lock_ms: Option<u32>,
+    /// How long a record waits after its first failed delivery; the delay doubles with each
+    /// further one, and 0 turns it off [default: 25s]
+    #[arg(long, value_name = "MS")]
+    retry_delay: Option<u32>,
+    /// Where the doubling of the delay ends [default: 10m]
+    #[arg(long, value_name = "MS")]
+    max_retry_delay: Option<u32>,
 }
 
 pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Failure> {
@@ -46,26 +58,21 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     let cluster = &args.queue.bootstrap.cluster("queue")?;
     let failed = cannot(format!("create the queue {name}"));
     check(cluster, name).await?;
-    let mut settings = own_settings(cluster, name).await.map_err(&failed)?;
-    settings.retain(|_, value| !value.trim().is_empty());
-    let letters = usual_letter_topic(cluster, name).await;
-    let letters = settings.entry(keys::DEAD_LETTER_TOPIC.to_owned()).or_insert(letters).clone();
-    settings.entry(keys::COPIES_RECORDS.to_owned()).or_insert_with(|| "true".to_owned());
-    settings.entry(keys::OFFSET_RESET.to_owned()).or_insert_with(|| "earliest".to_owned());
-    for (key, number) in
-        [(keys::DELIVERY_LIMIT, args.deliveries), (keys::LOCK_DURATION, args.lock_ms)]
-    {
-        settings.extend(number.map(|number| (key.to_owned(), number.to_string())));
-    }
+    let settings = Box::pin(group_settings(cluster, args)).await.map_err(&failed)?;
+    let letters = settings[keys::DEAD_LETTER_TOPIC].clone();
     let replication_factor = args.replication_factor;
     let topic = NewTopic { name: name.clone(), replication_factor, ..NewTopic::default() };
     let configs = [(keys::TAKES_DEAD_LETTERS.to_owned(), "true".to_owned())].into();
     let letter_topic =
         NewTopic { name: letters.clone(), partitions: Some(1), configs, ..topic.clone() };
     let topic = NewTopic { partitions: args.partitions, ..topic };
-    for new in [&topic, &letter_topic] {
-        is_new_topic(new, cluster.validate_topic(new).await)?;
-    }
+    is_new_topic(&topic, cluster.validate_topic(&topic).await)?;
+    match cluster.validate_topic(&letter_topic).await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+            return Err(lacks_letter_acl(name, &letters));
+        }
+        outcome => is_new_topic(&letter_topic, outcome)?,
+    };
     let changes = Vec::from_iter(settings.iter().map(|(key, value)| (&**key, Some(&**value))));
     // A broker may refuse the name of a dead-letter topic that does not exist yet.
     let checked =
@@ -91,6 +98,57 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
         &json!({"queue": name, "deadLetterTopic": letters, "created": is_new}),
     );
     Ok(())
+}
+
+/// The settings that the group has of its own, with those of the options, and the defaults of a queue for the rest.
+async fn group_settings(
+    cluster: &ClusterClient,
+    args: &CreateArgs,
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let name = &args.queue.name;
+    let mut settings = own_settings(cluster, name).await?;
+    settings.retain(|_, value| !value.trim().is_empty());
+    for (key, number) in [
+        (keys::DELIVERY_LIMIT, args.deliveries),
+        (keys::LOCK_DURATION, args.lock_ms),
+        (keys::RETRY_DELAY, args.retry_delay),
+        (keys::MAX_RETRY_DELAY, args.max_retry_delay),
+    ] {
+        settings.extend(number.map(|number| (key.to_owned(), number.to_string())));
+    }
+    let mut defaults = vec![
+        (keys::DEAD_LETTER_TOPIC, usual_letter_topic(cluster, name).await),
+        (keys::COPIES_RECORDS, "true".to_owned()),
+        (keys::OFFSET_RESET, "earliest".to_owned()),
+    ];
+    if cluster.has_finalized_0_6().await? {
+        defaults.push((keys::RETRY_DELAY, DEFAULT_RETRY_DELAY_MS.to_string()));
+    } else if !settings.contains_key(keys::RETRY_DELAY) {
+        eprintln!(
+            "WARN: failed records are delivered again at once, because a retry delay needs Millrace \
+             0.6.0 with a finalized upgrade; run this command again after the upgrade."
+        );
+    }
+    for (key, value) in defaults {
+        settings.entry(key.to_owned()).or_insert(value);
+    }
+    Ok(settings)
+}
+
+/// Brokers demand a prefix for dead-letter topics, so the ACLs for a team's own prefix do not cover them.
+fn lacks_letter_acl(queue: &str, letters: &str) -> Failure {
+    let team = queue
+        .find(['.', '-', '_'])
+        .and_then(|end| Some(format!("{}{}", letters.strip_suffix(queue)?, &queue[..=end])));
+    let pattern = team.map_or_else(
+        || format!("--topic {letters}"),
+        |prefix| format!("--topic {prefix} --resource-pattern-type prefixed"),
+    );
+    Failure::new(format!(
+        "nothing was created, because this user may not create the dead-letter topic {letters}. Ask \
+         an administrator for this ACL, with your name in place of USER:\n  millrace acls --add \
+         --allow-principal User:USER --operation All {pattern}"
+    ))
 }
 
 /// Refuses what would fail only after the first change.

@@ -31,6 +31,7 @@ use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::key_fingerprint;
 use serde_json::json;
 
+use super::sent::{Letters, Sent, Waiting, parse_letters};
 use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys, other_readers};
 use crate::admin::{join, partition_name};
 
@@ -65,28 +66,18 @@ pub(super) struct RedriveArgs {
     /// of the waiting ones
     #[arg(long, value_name = "[PARTITION:]FIRST[-LAST]", value_parser = parse_letters)]
     again: Option<Letters>,
+    /// Send only the waiting dead letters at these offsets; the others go on waiting
+    #[arg(long, value_name = "[PARTITION:]FIRST[-LAST]", value_parser = parse_letters, conflicts_with = "again")]
+    offset: Option<Letters>,
     /// Only count the dead letters, without sending them
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Offsets of one partition of the dead-letter topic.
-#[derive(Clone, Debug)]
-struct Letters {
-    partition: i32,
-    offsets: Range<Offset>,
-}
-
-fn parse_letters(text: &str) -> Result<Letters, String> {
-    let (partition, offsets) = text.split_once(':').unwrap_or(("0", text));
-    let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
-    match (partition.trim().parse(), first.trim().parse::<i64>(), last.trim().parse::<i64>()) {
-        (Ok(partition), Ok(first), Ok(last)) if first <= last => {
-            Ok(Letters { partition, offsets: Offset(first)..Offset(last.saturating_add(1)) })
-        }
-        _ => {
-            Err("expected an offset in the dead-letter topic, or a range such as 10-19".to_owned())
-        }
+impl RedriveArgs {
+    /// The letters that an option selects. Such a run leaves the bookmark alone.
+    fn chosen(&self) -> Option<&Letters> {
+        self.again.as_ref().or(self.offset.as_ref())
     }
 }
 
@@ -118,6 +109,8 @@ struct Redrive<'a> {
     /// The letters that this run has sent, by topic.
     sent: BTreeMap<String, u64>,
     sent_before: u64,
+    /// The waiting letters that a run with `--offset` has sent.
+    sent_singly: Sent,
     progress: Progress,
 }
 
@@ -129,20 +122,9 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
             "the queue {name} has no dead-letter topic; `millrace queue create` adds one"
         ))
     })?;
-    let mut waiting = queue.waiting_letters(topic).await?;
-    if let Some(Letters { partition, offsets }) = &args.again {
-        let partition = (topic.to_owned(), *partition);
-        let bookmark = waiting.get(&partition).map_or(Offset::ZERO, |waiting| waiting.start);
-        refuse_if(
-            offsets.end > bookmark,
-            format!(
-                "--again accepts only offsets of {} below {bookmark}; to send later dead letters, \
-                 run redrive without --again",
-                partition_name(&partition)
-            ),
-        )?;
-        waiting = [(partition, offsets.clone())].into();
-    }
+    let all = queue.waiting_letters(topic).await?;
+    let sent_singly = queue.sent_singly(topic, &all).await?;
+    let mut waiting = select(args, topic, all, &sent_singly)?;
     waiting.retain(|_, offsets| !offsets.is_empty());
     if !waiting.is_empty() {
         let readers = other_readers(cluster, name, &queue.topics(), false).await;
@@ -163,6 +145,7 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
         ends: BTreeMap::new(),
         sent: BTreeMap::new(),
         sent_before: 0,
+        sent_singly,
         progress: Progress::new("dead letters read", Some(total)),
     };
     for (partition, offsets) in waiting {
@@ -187,18 +170,54 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
     Ok(())
 }
 
+/// The offsets that the options select, given those that are `waiting`.
+fn select(
+    args: &RedriveArgs,
+    topic: &str,
+    waiting: Waiting,
+    sent_singly: &Sent,
+) -> Result<Waiting, Failure> {
+    let Some(Letters { partition: index, offsets }) = args.chosen() else { return Ok(waiting) };
+    let partition = (topic.to_owned(), *index);
+    let name = partition_name(&partition);
+    let Range { start: bookmark, end } = waiting.get(&partition).cloned().unwrap_or_default();
+    if args.again.is_some() {
+        let mut later = (offsets.start.max(bookmark).get()..offsets.end.get()).map(Offset);
+        refuse_if(
+            !later.all(|offset| sent_singly.contains(*index, offset)),
+            format!(
+                "--again accepts only offsets of {name} below {bookmark}, and those that --offset has \
+                 sent; to send waiting dead letters, use --offset or no option"
+            ),
+        )?;
+    } else {
+        refuse_if(offsets.end > end, format!("{name} has only offsets below {end}"))?;
+        refuse_if(
+            offsets.start < bookmark,
+            format!(
+                "the dead letters of {name} below offset {bookmark} do not wait any more; to send \
+                 them again, use --again"
+            ),
+        )?;
+    }
+    Ok([(partition, offsets.clone())].into())
+}
+
 /// The producer and epoch of a letter. Its leader epoch tells it from one that a cut log had in its place.
-/// Each range of `--again` has producers of its own, so that such a run can be repeated too.
+/// Each range of `--again`, and each letter of `--offset`, has producers of its own, so that such a run can be repeated too.
 fn producer_of(
     topic: Uuid,
-    again: Option<&Letters>,
+    args: &RedriveArgs,
     letter: &ConsumerRecord,
 ) -> (ProducerId, ProducerEpoch) {
     let epochs = i64::from(i16::MAX);
     let turn = letter.offset.get() / LANES;
     let lane = letter.offset.get() % LANES;
-    let (from, to) =
-        again.map_or((0, 0), |again| (again.offsets.start.get(), again.offsets.end.get()));
+    let (from, to) = match (&args.again, &args.offset) {
+        (Some(again), _) => (again.offsets.start.get(), again.offsets.end.get()),
+        (None, Some(_)) => (-1, letter.offset.get()),
+        (None, None) => (0, 0),
+    };
     let name =
         [from, to, letter.partition.into(), letter.leader_epoch.get().into(), lane, turn / epochs];
     let hash = key_fingerprint(topic, name.map(i64::to_be_bytes).as_flattened());
@@ -259,6 +278,11 @@ impl Redrive<'_> {
         while next < offsets.end {
             let mut letters = consumer.poll_up_to(LETTERS_AT_ONCE).await.map_err(&failed)?;
             letters.retain(|letter| offsets.contains(&letter.offset));
+            if self.args.again.is_none() {
+                let is_sent =
+                    |one: &mut ConsumerRecord| self.sent_singly.contains(*index, one.offset);
+                self.sent_before += letters.extract_if(.., is_sent).count() as u64;
+            }
             let obstacle = Box::pin(self.send_back(letters)).await.err();
             let position = match &obstacle {
                 Some(obstacle) => obstacle.offset,
@@ -270,7 +294,7 @@ impl Redrive<'_> {
             }
             if let Some(Obstacle { offset, why, may_pass }) = obstacle {
                 refuse_if(
-                    may_pass || self.args.again.is_some(),
+                    may_pass || self.args.chosen().is_some(),
                     format!(
                         "stopped at offset {offset} of {topic}-{index}: {}\nRun the same command \
                          again to continue from there.",
@@ -294,10 +318,25 @@ impl Redrive<'_> {
         Ok(())
     }
 
-    /// Moves the bookmark to `next`, unless another run has moved it further.
-    async fn move_bookmark(&self, partition: &TopicPartition, next: Offset) -> Result<(), Failure> {
+    /// Moves the bookmark to `next`, unless another run has moved it further. A run with `--offset` notes its letters
+    /// before `next` instead.
+    async fn move_bookmark(
+        &mut self,
+        partition: &TopicPartition,
+        next: Offset,
+    ) -> Result<(), Failure> {
         if self.args.dry_run || self.args.again.is_some() {
             return Ok(());
+        }
+        if let Some(Letters { partition, offsets }) = self.args.offset.clone() {
+            self.sent_singly.add(Letters { partition, offsets: offsets.start..next });
+            let Queue { cluster, name, .. } = self.queue;
+            let text = self.sent_singly.text(self.letter_topic);
+            let change = [(keys::REDRIVEN, Some(text.as_str()))];
+            let noted = cluster.alter_configs(ConfigKind::Group, name, &change).await;
+            return noted.map_err(cannot(format!(
+                "note the sent letters in the settings of the group {name}"
+            )));
         }
         let cluster = &self.queue.cluster;
         let bookmark = format!("{}{REDRIVE_SUFFIX}", self.queue.name);
@@ -317,8 +356,7 @@ impl Redrive<'_> {
         let mut round: Vec<(Offset, OnceRecord)> = Vec::new();
         for letter in letters {
             let offset = letter.offset;
-            let (producer_id, epoch) =
-                producer_of(self.letter_topic, self.args.again.as_ref(), &letter);
+            let (producer_id, epoch) = producer_of(self.letter_topic, self.args, &letter);
             let (topic, record) = match Box::pin(self.record_of(letter)).await {
                 Ok(None) => continue,
                 Ok(Some(found)) => found,
