@@ -165,6 +165,8 @@ pub struct SchemaCache {
     /// With the times at which they expire.
     kept: Mutex<BoundedCache<Question, (Instant, Arc<RegisteredSchema>)>>,
     versions: Mutex<Versions>,
+    /// Whether the values of each topic are plain JSON, with the time at which that expires.
+    plain_topics: Mutex<BoundedCache<String, (Instant, bool)>>,
     /// Parsing takes many times the memory of a schema, so one is parsed at a time.
     parser: Arc<tokio::sync::Mutex<()>>,
     stand_in: Option<Box<StandIn>>,
@@ -184,6 +186,7 @@ impl Default for SchemaCache {
         SchemaCache {
             kept: Mutex::new(BoundedCache::new(usize::MAX, CACHE_BYTES)),
             versions: Mutex::new(BoundedCache::new(usize::MAX, VERSIONS_BYTES)),
+            plain_topics: Mutex::new(BoundedCache::new(usize::MAX, VERSIONS_BYTES)),
             parser: Arc::default(),
             stand_in: None,
         }
@@ -233,6 +236,50 @@ impl Schemas<'_> {
         Ok(schema)
     }
 
+    /// Whether `topic` has `millrace.schema.value.plain.json=true`. Kafka and older brokers have no such topic.
+    ///
+    /// # Errors
+    /// If no broker answers.
+    pub async fn has_plain_json(&self, topic: &str) -> Result<bool, SchemaFailure> {
+        let now = self.client.host().clock.now();
+        let topic = topic.to_owned();
+        let cached = self.cache.plain_topics.lock().get(&topic).copied();
+        if let Some((_, is_plain)) = cached.filter(|(expiry, _)| now < *expiry) {
+            return Ok(is_plain);
+        }
+        let path = format!("/v1/topics/{topic}");
+        let is_plain = match Box::pin(ask(self.asked(), "GET", &path, "")).await {
+            Ok(answer) => parsed(&answer)["plainJson"] == true,
+            // The cache is shared, so one caller's lack of a permission is not kept.
+            Err(SchemaFailure::Refused { status: 403, .. }) => return Ok(false),
+            Err(SchemaFailure::Refused { .. }) => false,
+            Err(SchemaFailure::Client(error))
+                if matches!(*error, ClientError::NeedsMillrace { .. }) =>
+            {
+                false
+            }
+            Err(failure) => return cached.map(|(_, is_plain)| is_plain).ok_or(failure),
+        };
+        let bytes = 2 * topic.len() + size_of::<(String, Instant)>();
+        self.cache.plain_topics.lock().insert(topic, (now + LIFETIME, is_plain), bytes);
+        Ok(is_plain)
+    }
+
+    /// Whether `schema` is written without its id to this `part` of the records of `topic`.
+    ///
+    /// # Errors
+    /// If no broker answers.
+    pub async fn writes_plain(
+        &self,
+        topic: &str,
+        part: RecordPart,
+        schema: &RegisteredSchema,
+    ) -> Result<bool, SchemaFailure> {
+        Ok(part == RecordPart::Value
+            && schema.definition.kind() == SchemaType::Json
+            && self.has_plain_json(topic).await?)
+    }
+
     fn asked(&self) -> Asked<'_> {
         Asked { client: self.client, stand_in: self.cache.stand_in.as_deref() }
     }
@@ -262,7 +309,7 @@ impl Schemas<'_> {
         }))
     }
 
-    /// A key or value as JSON. `None` if it is null, or names no schema.
+    /// A key or value as JSON. `None` if it is null, or names no schema and is no value of a topic with plain JSON.
     ///
     /// # Errors
     /// As [`Schemas::find`], or if the bytes do not fit their schema.
@@ -275,7 +322,12 @@ impl Schemas<'_> {
         let bytes = if part == RecordPart::Key { &record.key } else { &record.value };
         let header = part.schema_header(record).and_then(|(_, value)| value.as_deref());
         let Some(bytes) = bytes else { return Ok(None) };
-        let Some(id) = SchemaId::of(header, bytes) else { return Ok(None) };
+        let Some(id) = SchemaId::of(header, bytes) else {
+            let is_plain = part == RecordPart::Value
+                && !bytes.is_empty()
+                && self.has_plain_json(&record.topic).await?;
+            return Ok(is_plain.then(|| Definition::plain_to_json(bytes)).transpose()?);
+        };
         let schema = self.find(&part.subject(&record.topic), SchemaChoice::IdOfRecord(id)).await;
         // A long integer, such as a timestamp, begins like the id of a schema.
         let may_be_integer = part == RecordPart::Key && bytes.len() == size_of::<i64>();

@@ -119,6 +119,12 @@ fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String>
                    confluent.value.schema.validation=true or confluent.key.schema.validation=true.";
         return Err(why.to_owned());
     }
+    let strategy = text(broker, own, CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY);
+    if is_on(MILLRACE_SCHEMA_VALUE_PLAIN_JSON) && !strategy.ends_with("TopicNameStrategy") {
+        let why = "Plain JSON has no record name, so millrace.schema.value.plain.json=true needs \
+                   confluent.value.subject.name.strategy=TopicNameStrategy.";
+        return Err(why.to_owned());
+    }
     let flushes = [FLUSH_MESSAGES.name, FLUSH_MS.name];
     let flush =
         flushes.iter().find(|name| own.get(**name).is_some_and(|v| *v != i64::MAX.to_string()));

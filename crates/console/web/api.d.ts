@@ -452,6 +452,8 @@ declare namespace Api {
     value: string[];
     /** Why the subjects are unknown. */
     problem: string | null;
+    /** Whether values without a schema id are JSON of the latest schema. */
+    plain_json?: boolean;
   }
   interface SubjectRow {
     subject: string;

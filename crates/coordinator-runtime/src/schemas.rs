@@ -23,8 +23,8 @@ use millrace_schemas::limits::{
     CACHE_PART_OF_BUDGET, LEADER_WAIT, MAX_CACHE_BYTES, MAX_REGISTRY_BYTES, MAX_THREADS,
     PART_OF_BUDGET, REFRESH_WAIT,
 };
-use millrace_schemas::validation::{KnownSchema, Wanted};
-use millrace_schemas::{Answer, Cache, Code, Loss, Question, Reply, SchemaId};
+use millrace_schemas::validation::{KnownSchema, SchemaName, Wanted};
+use millrace_schemas::{Answer, Cache, Code, Loss, Reply};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ pub struct Schemas {
     pub calls: [AtomicU64; 3],
     /// The batches that validation has refused.
     pub refused_batches: AtomicU64,
-    parsed: Mutex<Cache<SchemaId, Arc<KnownSchema>>>,
+    parsed: Mutex<Cache<SchemaName, Arc<KnownSchema>>>,
     node: BrokerId,
     host: Host,
     quorum: Quorum,
@@ -131,8 +131,8 @@ impl Schemas {
     }
 
     /// A schema for the check of records, if the leader need not be asked.
-    pub fn cached(&self, id: SchemaId) -> Option<Arc<KnownSchema>> {
-        self.parsed.lock().fresh(&id, self.now())
+    pub fn cached(&self, name: &SchemaName) -> Option<Arc<KnownSchema>> {
+        self.parsed.lock().fresh(name, self.now())
     }
 
     /// Asks the leader for such a schema; `None` if there is none (SCHEMA-8).
@@ -141,23 +141,27 @@ impl Schemas {
     /// Why the registry has not answered.
     pub async fn fetch(
         &self,
-        wanted: Wanted,
+        wanted: &Wanted,
         deadline: Instant,
     ) -> Result<Option<Arc<KnownSchema>>, String> {
-        let Wanted { id, is_final, .. } = wanted;
-        let old = if is_final { None } else { self.parsed.lock().renew(&id, self.now()) };
+        let Wanted { name, is_final, .. } = wanted;
+        let old = if *is_final { None } else { self.parsed.lock().renew(name, self.now()) };
         let wait = if old.is_some() { REFRESH_WAIT } else { LEADER_WAIT };
-        let question = Question::Sources { id: id.to_string(), is_final };
-        match self.ask(question, deadline.min(self.host.clock.now() + wait)).await {
+        match self.ask(wanted.question(), deadline.min(self.host.clock.now() + wait)).await {
             Reply::Sources(sources) => {
                 let schema = Arc::new(
                     self.on_thread(Work::Validation, || KnownSchema::parse(sources)).await,
                 );
-                self.parsed.lock().insert(id, schema.clone(), schema.weight(), self.now());
+                self.parsed.lock().insert(
+                    name.clone(),
+                    schema.clone(),
+                    schema.weight(),
+                    self.now(),
+                );
                 Ok(Some(schema))
             }
             Reply::Refused(refusal) if refusal.code == Code::NoSchema => {
-                self.parsed.lock().remove(&id);
+                self.parsed.lock().remove(name);
                 Ok(None)
             }
             _ if old.is_some() => Ok(old),

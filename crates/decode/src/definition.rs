@@ -260,11 +260,27 @@ impl Definition {
                 let (message, body) = message(schema, header, bytes)?;
                 protobuf::validate(schema, message, body)
             }
-            Types::Json(schema) => {
-                let document = Document::of_record(split(header, bytes)?.1)?;
-                Ok(json_schema::validate(schema, document.root())?)
-            }
+            Types::Json(_) => self.validate_plain(split(header, bytes)?.1),
         }
+    }
+
+    /// Checks that a value without a schema id is JSON that fits this JSON Schema.
+    ///
+    /// # Errors
+    /// As [`Definition::validate`], or if the schema has another format.
+    pub fn validate_plain(&self, bytes: &[u8]) -> Result<(), Misfit> {
+        let Types::Json(schema) = &self.types else {
+            return Err(Misfit(format!("it is {}, and not a JSON Schema", self.kind().name())));
+        };
+        Ok(json_schema::validate(schema, Document::of_record(bytes)?.root())?)
+    }
+
+    /// A value without a schema id as one line of JSON.
+    ///
+    /// # Errors
+    /// If the bytes are not JSON.
+    pub fn plain_to_json(bytes: &[u8]) -> Result<String, Misfit> {
+        Ok(one_line(Document::of_record(bytes)?.root()))
     }
 
     /// The defaults and aliases of the fields of a key's `versions`, which must begin with the newest.

@@ -9,6 +9,8 @@ pub struct SchemaChecks {
     pub value: Option<SubjectStrategy>,
     /// Whether the bytes must also fit their schema.
     pub content: bool,
+    /// Whether a value without a schema id must fit the latest JSON Schema of its subject.
+    pub plain_json: bool,
 }
 
 /// How the subject of a key or a value is named.

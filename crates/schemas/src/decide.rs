@@ -23,6 +23,7 @@ use crate::registry::Registry;
 use crate::route::{Route, Verb};
 use crate::schema::{Version, parse_guid};
 use crate::settings::{Loss, Mode};
+use crate::subject::Subject;
 
 /// What a decision knows beside the registry.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +63,10 @@ pub fn decide(registry: &Registry, question: &Question, circumstances: Circumsta
     let decided = match question {
         Question::Call(call) => decide_call(registry, call, circumstances),
         Question::Sources { id, .. } => sources(registry, id).map(Reply::Sources).map(unchanged),
+        Question::LatestSources { subject, .. } => {
+            let latest = registry.versions_of(&Subject::of(subject), false).next_back();
+            sources_of(registry, latest.as_slice(), subject).map(Reply::Sources).map(unchanged)
+        }
         Question::HasTopic => Ok(unchanged(Reply::Answered(Answer::default()))),
     };
     decided.unwrap_or_else(|refusal| unchanged(Reply::Refused(refusal)))
@@ -101,7 +106,12 @@ fn sources(registry: &Registry, id: &str) -> Result<Sources> {
         (None, Err(_)) => Vec::new(),
     };
     versions.retain(|version| version.subject.context.is_empty());
-    let first = versions.first().ok_or_else(|| no_schema(id))?;
+    sources_of(registry, &versions, id)
+}
+
+/// The schema that `versions` share. `name` is what was asked for.
+fn sources_of(registry: &Registry, versions: &[&Version], name: &str) -> Result<Sources> {
+    let first = versions.first().ok_or_else(|| no_schema(name))?;
     // With a reference missing, the schema does not parse, but its id still counts.
     let references = registry.resolve(&first.subject, &first.schema.references).unwrap_or_default();
     Ok(Sources {

@@ -19,6 +19,13 @@ pub enum Question {
         /// Whether the reply must be proved to be the newest, since a record may be refused for it.
         is_final: bool,
     },
+    /// The same about the latest version of a subject of the default context.
+    LatestSources {
+        /// The subject.
+        subject: String,
+        /// As in [`Question::Sources`].
+        is_final: bool,
+    },
     /// Whether any broker knows a topic `_schemas`. It replies [`Reply::NoTopic`] if not.
     HasTopic,
 }
@@ -116,7 +123,12 @@ impl Question {
     /// Whether this reply may leave only with the proof that its state is the newest (SCHEMA-7).
     pub fn needs_proof(&self, reply: &Reply) -> bool {
         match (self, reply) {
-            (Question::Sources { is_final: true, .. }, _) | (_, Reply::Denied(_)) => true,
+            (
+                Question::Sources { is_final: true, .. }
+                | Question::LatestSources { is_final: true, .. },
+                _,
+            )
+            | (_, Reply::Denied(_)) => true,
             (_, Reply::Refused(refusal)) => {
                 !matches!(refusal.code, Code::Malformed | Code::TooLarge)
             }

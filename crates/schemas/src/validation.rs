@@ -1,4 +1,4 @@
-//! Checks the records of a produced batch against their schemas (SCHEMA-17, SCHEMA-18).
+//! Checks the records of a produced batch against their schemas (SCHEMA-17, SCHEMA-18, SCHEMA-24).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use millrace_model::{SchemaChecks, SubjectStrategy};
 use millrace_protocol::batch::{Record, RecordSet};
 
 use crate::limits::{BYTES_BETWEEN_LOOKS, JSON_BYTE_WEIGHT, LEAST_RECORD_BYTES, MAX_KEPT_BYTES};
-use crate::question::Sources;
+use crate::question::{Question, Sources};
 
 /// A schema as the checks need it.
 #[derive(Debug)]
@@ -19,8 +19,17 @@ pub struct KnownSchema {
     definition: Result<Definition, String>,
 }
 
+/// How a record names its schema.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SchemaName {
+    /// By an id or a GUID.
+    Id(SchemaId),
+    /// Not at all: it is plain JSON, and the latest version of this subject counts.
+    Latest(Arc<str>),
+}
+
 /// Gives a schema that the broker has cached.
-pub type Cached<'a> = &'a dyn Fn(SchemaId) -> Option<Arc<KnownSchema>>;
+pub type Cached<'a> = &'a dyn Fn(&SchemaName) -> Option<Arc<KnownSchema>>;
 
 /// The check of the batches for one topic. It stops where it needs the registry, and goes on there.
 pub struct BatchCheck {
@@ -31,7 +40,7 @@ pub struct BatchCheck {
     /// The records of the batch before this one have passed.
     next: usize,
     /// The first schemas that were supplied, and their weight.
-    kept: BTreeMap<SchemaId, Arc<KnownSchema>>,
+    kept: BTreeMap<SchemaName, Arc<KnownSchema>>,
     kept_bytes: usize,
 }
 
@@ -56,10 +65,10 @@ pub enum Halt {
 }
 
 /// A schema to ask the registry for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     /// The schema.
-    pub id: SchemaId,
+    pub name: SchemaName,
     /// Whether a cached or unproved answer will not do, because it would refuse the record.
     pub is_final: bool,
     part: usize,
@@ -70,13 +79,15 @@ struct Part {
     name: &'static str,
     header: &'static [u8],
     strategy: SubjectStrategy,
-    topic_subject: String,
+    topic_subject: Arc<str>,
+    /// Whether bytes without a schema id are plain JSON.
+    takes_plain_json: bool,
     /// The schema of the last record, which the next one mostly has too.
     last: Option<Resolved>,
 }
 
 struct Resolved {
-    id: SchemaId,
+    name: SchemaName,
     /// `None` if the registry has none.
     schema: Option<Arc<KnownSchema>>,
     is_final: bool,
@@ -103,6 +114,19 @@ impl KnownSchema {
     }
 }
 
+impl Wanted {
+    /// The question for the registry's leader.
+    pub fn question(&self) -> Question {
+        let is_final = self.is_final;
+        match &self.name {
+            SchemaName::Id(id) => Question::Sources { id: id.to_string(), is_final },
+            SchemaName::Latest(subject) => {
+                Question::LatestSources { subject: subject.to_string(), is_final }
+            }
+        }
+    }
+}
+
 impl Turn<'_> {
     /// The bytes that a content counts, if its check may begin.
     fn admit(self, kind: SchemaType, content: &[u8]) -> Result<usize, Halt> {
@@ -122,7 +146,8 @@ impl BatchCheck {
                 name,
                 header: header.as_bytes(),
                 strategy: strategy?,
-                topic_subject: [topic, name].join("-"),
+                topic_subject: [topic, name].join("-").into(),
+                takes_plain_json: checks.plain_json && name == "value",
                 last: None,
             })
         });
@@ -168,15 +193,15 @@ impl BatchCheck {
 
     /// Gives the check the registry's answer; `None` if it has no such schema.
     pub fn supply(&mut self, wanted: Wanted, schema: Option<Arc<KnownSchema>>) {
-        self.kept_bytes -= self.kept.remove(&wanted.id).map_or(0, |old| old.weight());
+        self.kept_bytes -= self.kept.remove(&wanted.name).map_or(0, |old| old.weight());
         if let Some(schema) = &schema
             && self.kept_bytes + schema.weight() <= MAX_KEPT_BYTES
         {
             self.kept_bytes += schema.weight();
-            self.kept.insert(wanted.id, schema.clone());
+            self.kept.insert(wanted.name.clone(), schema.clone());
         }
         self.parts[wanted.part].last =
-            Some(Resolved { id: wanted.id, schema, is_final: wanted.is_final });
+            Some(Resolved { name: wanted.name, schema, is_final: wanted.is_final });
     }
 
     /// Checks a key or a value, and returns the bytes that its content counts.
@@ -187,13 +212,14 @@ impl BatchCheck {
         cached: Cached<'_>,
         turn: Turn<'_>,
     ) -> Result<usize, Halt> {
-        let part = &mut self.parts[place];
+        let index = self.next;
+        let part = &self.parts[place];
         let name = part.name;
         let Some(bytes) = (if name == "key" { record.key } else { record.value }) else {
             return Ok(0);
         };
         let refuse = |why: String| {
-            Halt::Refused(self.next, format!("The {name} {}.", why.trim_end_matches('.')))
+            Halt::Refused(index, format!("The {name} {}.", why.trim_end_matches('.')))
         };
         let named = record.headers().filter(|header| header.key == part.header);
         let header = named.last().and_then(|header| header.value);
@@ -202,20 +228,16 @@ impl BatchCheck {
             return Err(refuse(format!("has a malformed header __{name}_schema_id")));
         }
         let Some(id) = SchemaId::of(header, bytes) else {
+            if part.takes_plain_json {
+                return self.check_plain(record, bytes, place, cached, turn);
+            }
             return Err(refuse(
                 "names no schema; write it with a serializer of the schema registry".to_owned(),
             ));
         };
-        let needs = |is_final| Halt::Needs(Wanted { id, is_final, part: place });
-        let known = || self.kept.get(&id).cloned().or_else(|| cached(id));
-        let resolved = match &mut part.last {
-            Some(last) if last.id == id => last,
-            other => other.insert(Resolved {
-                id,
-                schema: Some(known().ok_or_else(|| needs(false))?),
-                is_final: false,
-            }),
-        };
+        self.resolve(place, &SchemaName::Id(id), cached)?;
+        let part = &self.parts[place];
+        let resolved = part.last.as_ref().expect("it was just resolved");
         let Some(schema) = &resolved.schema else {
             return Err(refuse(format!(
                 "names the schema {id}, which the registry does not have in its default context"
@@ -230,7 +252,7 @@ impl BatchCheck {
             definition()?.record_name(header, bytes).ok_or_else(|| refuse(format!("has no record name in the schema {id}, which the topic's subject name strategy needs")))
         };
         let subject: Cow<'_, str> = match part.strategy {
-            SubjectStrategy::Topic => part.topic_subject.as_str().into(),
+            SubjectStrategy::Topic => (&*part.topic_subject).into(),
             SubjectStrategy::Record => record_name()?.into(),
             SubjectStrategy::TopicRecord => [&self.topic, record_name()?].join("-").into(),
         };
@@ -244,7 +266,62 @@ impl BatchCheck {
             false if resolved.is_final => Err(refuse(format!(
                 "names the schema {id}, which is not registered under the subject '{subject:.300}'"
             ))),
-            false => Err(needs(true)),
+            false => {
+                Err(Halt::Needs(Wanted { name: SchemaName::Id(id), is_final: true, part: place }))
+            }
         }
+    }
+
+    /// Checks a value without a schema id. A cached schema may pass it, but only the newest one may refuse it.
+    fn check_plain(
+        &mut self,
+        record: &Record<'_>,
+        bytes: &[u8],
+        place: usize,
+        cached: Cached<'_>,
+        turn: Turn<'_>,
+    ) -> Result<usize, Halt> {
+        // An empty message is the only way in which an MQTT device clears its retained message.
+        let mut headers = record.headers();
+        if bytes.is_empty()
+            && headers.any(|one| (one.key, one.value) == (b"mqtt.retain", Some(b"true")))
+        {
+            return Ok(0);
+        }
+        let name = SchemaName::Latest(self.parts[place].topic_subject.clone());
+        self.resolve(place, &name, cached)?;
+        let Part { topic_subject: subject, last, .. } = &self.parts[place];
+        let Resolved { schema, is_final, .. } = last.as_ref().expect("it was just resolved");
+        let counted = turn.admit(SchemaType::Json, bytes)?;
+        let why = match schema.as_ref().map(|schema| &schema.definition) {
+            Some(Ok(definition)) => match definition.validate_plain(bytes) {
+                Ok(()) => return Ok(counted),
+                Err(why) => {
+                    format!("does not fit the latest schema of the subject '{subject}': {why}")
+                }
+            },
+            Some(Err(why)) => {
+                format!("needs the subject '{subject}', which cannot be parsed: {why}")
+            }
+            None => format!(
+                "needs the subject '{subject}', which has no schema; register a JSON Schema"
+            ),
+        };
+        if schema.is_some() && !is_final {
+            return Err(Halt::Needs(Wanted { name, is_final: true, part: place }));
+        }
+        Err(Halt::Refused(self.next, format!("The value {}.", why.trim_end_matches('.'))))
+    }
+
+    /// Makes the schema with this `name` the last one of a part.
+    fn resolve(&mut self, place: usize, name: &SchemaName, cached: Cached<'_>) -> Result<(), Halt> {
+        let last = &mut self.parts[place].last;
+        if last.as_ref().is_none_or(|last| last.name != *name) {
+            let known = self.kept.get(name).cloned().or_else(|| cached(name));
+            let needs = || Halt::Needs(Wanted { name: name.clone(), is_final: false, part: place });
+            let schema = Some(known.ok_or_else(needs)?);
+            *last = Some(Resolved { name: name.clone(), schema, is_final: false });
+        }
+        Ok(())
     }
 }

@@ -25,6 +25,12 @@ impl JsonEncoder {
         Ok(JsonEncoder { prefix: schema.prefix(message)?, schema })
     }
 
+    /// The same encoder. If `is_plain`, it leaves out the id of the schema, which must be a JSON Schema.
+    #[must_use]
+    pub fn plain_if(self, is_plain: bool) -> JsonEncoder {
+        if is_plain { JsonEncoder { prefix: Vec::new(), ..self } } else { self }
+    }
+
     /// The bytes for a JSON text, beginning with the id of the schema.
     ///
     /// # Errors

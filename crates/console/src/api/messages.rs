@@ -152,7 +152,10 @@ async fn encode(
     // A shared cache could still have a version that the person has just deleted.
     let registry = Schemas { client, cache: &SchemaCache::default(), caller: "" };
     let choice = version.map_or(SchemaChoice::Latest, SchemaChoice::Version);
-    let encoder = JsonEncoder::new(registry.find(subject, choice).await?, message)
+    let schema = registry.find(subject, choice).await?;
+    let is_plain = registry.writes_plain(params.text("topic")?, part, &schema).await?;
+    let encoder = JsonEncoder::new(schema, message)
+        .map(|encoder| encoder.plain_if(is_plain))
         .map_err(|why| Kind::Invalid.because(format!("The {name} cannot be written: {why}.")))?;
     let (encoded, _turn) = state.host.tasks.blocking(move || (encoder.encode(&json), turn)).await;
     encoded.map(Some).map_err(|why| Kind::Invalid.because(format!("The {name} {why}.")))

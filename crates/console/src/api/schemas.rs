@@ -57,7 +57,10 @@ pub async fn of_topic(Call { state, client, params, .. }: Call) -> Result<Value>
     } else {
         subject_names_soon(&client, &format!("{topic}-")).await
     };
-    let mut answer = json!({"problem": found.as_ref().err()});
+    let registry = Schemas { client: &client, cache: &SchemaCache::default(), caller: "" };
+    let has_subjects = found.as_ref().is_ok_and(|names| !names.is_empty());
+    let is_plain = has_subjects && registry.has_plain_json(topic).await?;
+    let mut answer = json!({"problem": found.as_ref().err(), "plain_json": is_plain});
     let mut names = found.unwrap_or_default();
     names.sort_by_key(|name| !split_context(name).0.is_empty());
     for part in RecordPart::BOTH {

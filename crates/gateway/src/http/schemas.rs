@@ -43,12 +43,17 @@ pub async fn find(
     Ok(schema)
 }
 
-/// The bytes for `json`, which stands at `place` of the request.
-pub async fn encode(schema: &RegisteredSchema, json: &[u8], place: &str) -> Result<Bytes> {
+/// The bytes for `json`, which stands at `place` of the request. If `is_plain`, they lack the id of the schema.
+pub async fn encode(
+    schema: &RegisteredSchema,
+    is_plain: bool,
+    json: &[u8],
+    place: &str,
+) -> Result<Bytes> {
     // Defaults can make a short record much work, and other callers share this thread.
     tokio::task::consume_budget().await;
     let RegisteredSchema { id, definition, .. } = schema;
-    let prefix = schema.prefix(None);
+    let prefix = schema.prefix(None).map(|prefix| if is_plain { Vec::new() } else { prefix });
     let bytes = prefix.and_then(|prefix| definition.encode(&prefix, json, Notation::Standard));
     bytes
         .map(Bytes::from)

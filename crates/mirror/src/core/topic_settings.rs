@@ -31,12 +31,13 @@ const COPIED: [&str; 19] = [
 /// Retention counts from this time in a restored topic. Brokers describe it only if it is asked for by its name.
 pub const RESTORE_TIME: &str = "millrace.restore.time.ms";
 /// The settings of schema validation, with their defaults. Millrace describes them only if the topic sets them.
-const VALIDATION: [(&str, &str); 5] = [
+const VALIDATION: [(&str, &str); 6] = [
     ("confluent.key.schema.validation", "false"),
     ("confluent.key.subject.name.strategy", "TopicNameStrategy"),
     ("confluent.value.schema.validation", "false"),
     ("confluent.value.subject.name.strategy", "TopicNameStrategy"),
     ("millrace.schema.content.validation", "false"),
+    ("millrace.schema.value.plain.json", "false"),
 ];
 /// Whether share groups may write dead letters to a topic.
 pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";

@@ -12,8 +12,12 @@ use crate::validation::{BatchCheck, Halt, KnownSchema, Turn};
 /// The schema with the id 1, under `t-value`, `n.R` and `u-n.R`.
 const SCHEMA: &str = r#"{"type":"record","name":"n.R","fields":[{"name":"a","type":"boolean"}]}"#;
 const FITS: &[u8] = &[0, 0, 0, 0, 1, 1];
-const CONTENTS: SchemaChecks =
-    SchemaChecks { key: None, value: Some(SubjectStrategy::Topic), content: true };
+const CONTENTS: SchemaChecks = SchemaChecks {
+    key: None,
+    value: Some(SubjectStrategy::Topic),
+    content: true,
+    plain_json: false,
+};
 const TURN: Turn<'_> = Turn { is_late: &|| true, max_content_bytes: limits::INLINE_CONTENT_BYTES };
 
 /// Checks a batch with a null record, and one whose key and value are `bytes`. Returns the refusal of the second.
@@ -34,9 +38,7 @@ fn refusal(topic: &str, checks: SchemaChecks, has_header: bool, bytes: &[u8]) ->
             Ok(()) => return "none".to_owned(),
             Err(Halt::Late) => {}
             Err(Halt::Refused(index, why)) => return format!("{index}: {why}"),
-            Err(Halt::Needs(wanted)) => match bench
-                .ask(&Question::Sources { id: wanted.id.to_string(), is_final: wanted.is_final })
-            {
+            Err(Halt::Needs(wanted)) => match bench.ask(&wanted.question()) {
                 Reply::Sources(sources) => {
                     check.supply(wanted, Some(Arc::new(KnownSchema::parse(sources))))
                 }
@@ -104,6 +106,52 @@ fn a_batch_asks_for_each_schema_once_also_if_none_is_cached() {
         check.supply(wanted, Some(known(&mut bench, id)));
     }
     assert_eq!(check.run(&records, &|_| None, TURN), Ok(()));
+}
+
+#[test]
+fn plain_json_passes_by_a_cached_schema_and_is_refused_only_by_the_latest() {
+    let mut bench = Bench::default();
+    let version = |bench: &mut Bench, kind: &str| {
+        let schema = format!(r#"{{"type":"{kind}"}}"#);
+        let body = serde_json::json!({"schemaType": "JSON", "schema": schema});
+        bench.call(&format!("POST /subjects/t-value/versions {body}"));
+    };
+    version(&mut bench, "integer");
+    let cached = known(&mut bench, 1);
+    version(&mut bench, "number");
+    let retain = RecordHeader { key: b"mqtt.retain", value: Some(b"true") };
+    for (topic, value, header, questions, verdict) in [
+        ("t", "7", None, 0, "passed"),
+        ("t", "7.5", None, 1, "passed"),
+        ("t", "\"7\"", None, 1, "does not fit the latest schema of the subject 't-value'"),
+        ("t", "seven", None, 1, "does not fit"),
+        ("t", "", None, 1, "does not fit"),
+        ("t", "", Some(retain), 0, "passed"),
+        ("u", "7.5", None, 1, "'u-value', which has no schema"),
+    ] {
+        let mut batch = BatchBuilder::compressed(Compression::None);
+        batch.push(Timestamp(0), None, Some(value.as_bytes()), header.as_slice());
+        let batch = batch.build().unwrap();
+        let records = RecordSet::of_batch(&batch, 0).unwrap();
+        let checks = SchemaChecks { content: false, plain_json: true, ..CONTENTS };
+        let mut check = BatchCheck::new(topic, checks);
+        let mut asked = 0;
+        let found = loop {
+            match check.run(&records, &|_| Some(cached.clone()), TURN) {
+                Err(Halt::Needs(wanted)) => {
+                    asked += 1;
+                    let schema = match bench.ask(&wanted.question()) {
+                        Reply::Sources(sources) => Some(Arc::new(KnownSchema::parse(sources))),
+                        _ => None,
+                    };
+                    check.supply(wanted, schema);
+                }
+                Ok(()) => break "passed".to_owned(),
+                Err(halt) => break format!("{halt:?}").replace('\\', ""),
+            }
+        };
+        assert!(found.contains(verdict) && asked == questions, "{value}: {asked}, {found}");
+    }
 }
 
 fn known(bench: &mut Bench, id: u32) -> Arc<KnownSchema> {

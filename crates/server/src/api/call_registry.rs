@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_config::topic::MILLRACE_SCHEMA_VALUE_PLAIN_JSON;
 use millrace_coordinator_runtime::CoordinatorKind;
 use millrace_coordinator_runtime::schemas::{RegistryTopic, Schemas};
+use millrace_metadata::Resource;
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, Operation, Planted, ResourceKind};
 use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
@@ -24,6 +26,9 @@ use super::metadata::auto_creation::{as_node, create_as_caller};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
+
+/// The name of a topic follows this path.
+const TOPICS_PATH: &str = "/v1/topics/";
 
 /// A failed call.
 struct Failure {
@@ -77,6 +82,10 @@ async fn answer(
     request: CallRegistryRequest,
     peeks: bool,
 ) -> Result<String, Failure> {
+    if let Some(topic) = request.path.strip_prefix(TOPICS_PATH).filter(|_| request.method == "GET")
+    {
+        return describe_topic(context, topic).await;
+    }
     let route = Route::parse(&request.method, &request.path)?;
     if let Some(answer) = route.fixed_answer(&context.node.cluster_id) {
         return Ok(answer);
@@ -121,6 +130,16 @@ async fn answer(
         return Err(Code::TooLarge.because(why).into());
     }
     Ok(answer.body)
+}
+
+/// How the values of a topic name their schema. Readers need that, and rarely have DescribeConfigs (SCHEMA-24).
+async fn describe_topic(context: &Context, name: &str) -> Result<String, Failure> {
+    authorize(context, Need::Topic(Operation::Describe, name)).await?;
+    let image = context.node.image();
+    let resource = Resource { kind: millrace_metadata::ResourceKind::Topic, name: name.to_owned() };
+    let setting = image.config(&resource, MILLRACE_SCHEMA_VALUE_PLAIN_JSON.name);
+    let is_plain = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    Ok(format!("{{\"plainJson\":{is_plain}}}"))
 }
 
 async fn authorize(context: &Context, need: Need<'_>) -> Result<(), Failure> {

@@ -98,6 +98,7 @@ fn schema_checks(settings: &Settings, own: &TopicOverrides) -> SchemaChecks {
         value: is_on(topic::CONFLUENT_VALUE_SCHEMA_VALIDATION)
             .then(|| strategy(topic::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY)),
         content: is_on(topic::MILLRACE_SCHEMA_CONTENT_VALIDATION),
+        plain_json: is_on(topic::MILLRACE_SCHEMA_VALUE_PLAIN_JSON),
     }
 }
 

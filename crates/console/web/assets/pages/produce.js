@@ -39,7 +39,7 @@ function openProduce({ name, partitions }, subjects) {
   const headers = textarea(2);
   const tombstone = input({ type: "checkbox" });
   const keySchema = schemaChooser("Key", subjects.key, adapt);
-  const valueSchema = schemaChooser("Value", subjects.value, adapt);
+  const valueSchema = schemaChooser("Value", subjects.value, adapt, subjects.plain_json);
   const content = [
     unknownSchemas(subjects),
     fields(field("Key", key), field("Partition", partition), field("Key and value are", encoding)),

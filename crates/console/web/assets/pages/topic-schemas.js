@@ -22,9 +22,11 @@ export async function subjectsOfTopic(topic, signal) {
 }
 
 /** @param {Api.TopicSubjects} subjects */
-export function subjectLinks({ key, value }) {
+export function subjectLinks({ key, value, plain_json: isPlain }) {
   const links = [...key, ...value].map((subject) => link(subject, ["schemas", subject]));
-  return links.length > 0 && row(muted("Schemas"), links);
+  return (
+    links.length > 0 && row(muted("Schemas"), links, isPlain && muted("Values are plain JSON."))
+  );
 }
 
 /**
@@ -32,8 +34,9 @@ export function subjectLinks({ key, value }) {
  * @param {"Key" | "Value"} part
  * @param {string[]} subjects
  * @param {() => void} changed
+ * @param {boolean} [isPlain] Whether consumers expect JSON without a schema id.
  */
-export function schemaChooser(part, subjects, changed) {
+export function schemaChooser(part, subjects, changed, isPlain) {
   const list = select([...subjects, [NO_SCHEMA, "None"], [OTHER_SUBJECT, "Another subject"]]);
   const other = input({ required: true });
   const subject = () => (list.value === OTHER_SUBJECT ? other.value : list.value);
@@ -60,7 +63,7 @@ export function schemaChooser(part, subjects, changed) {
     /** @param {boolean} isSent Whether the message has this part. A null part needs no schema. */
     adapt(isSent) {
       reveal(other, list.value === OTHER_SUBJECT);
-      const warns = isSent && subjects.length > 0 && list.value === NO_SCHEMA;
+      const warns = isSent && !isPlain && subjects.length > 0 && list.value === NO_SCHEMA;
       if (element.lastElementChild) fill(element.lastElementChild, warns && warning);
     },
     choice: async () => ({ subject: subject() || undefined, ...(await versions.choice()) }),

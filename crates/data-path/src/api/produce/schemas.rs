@@ -134,7 +134,7 @@ async fn check(
                 let why = "Schema validation of this batch takes too long; send smaller batches.";
                 return Err(PartitionError::with(ErrorCode::MessageTooLarge, why.to_owned()));
             }
-            Err(Halt::Needs(wanted)) => match Box::pin(schemas.fetch(wanted, deadline)).await {
+            Err(Halt::Needs(wanted)) => match Box::pin(schemas.fetch(&wanted, deadline)).await {
                 Ok(schema) => check.supply(wanted, schema),
                 Err(_) if Planted::PassesUnchecked.is_here() => return Ok(()),
                 Err(why) => return Err(PartitionError::with(ErrorCode::RequestTimedOut, why)),

@@ -136,10 +136,15 @@ async fn encode(
     records: &mut [ProducerRecord],
 ) -> Result<Option<u32>> {
     let Format::Schema(kind) = format else { return Ok(None) };
-    let subject = part.subject(&call.name("topic")?);
+    let topic = call.name("topic")?;
+    let subject = part.subject(&topic);
     let schema = match choice {
         Some(choice) => Some(schemas::find(call, &subject, choice, Some(kind)).await?),
         None => None,
+    };
+    let is_plain = match &schema {
+        Some(schema) => schemas::registry(call).writes_plain(&topic, part, schema).await?,
+        None => false,
     };
     let name = part.name();
     let mut total = 0;
@@ -152,7 +157,8 @@ async fn encode(
         let place = format!("records[{place}].{name}");
         let lacks =
             || Error::new(code, format!("{place} needs {name}_schema or {name}_schema_id."));
-        *bytes = schemas::encode(schema.as_ref().ok_or_else(lacks)?, bytes, &place).await?;
+        *bytes =
+            schemas::encode(schema.as_ref().ok_or_else(lacks)?, is_plain, bytes, &place).await?;
         total += bytes.len();
         call.check_size("body with its defaults", total)?;
         call.charge(bytes.len())?;

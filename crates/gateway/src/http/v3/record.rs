@@ -145,7 +145,9 @@ async fn convert(
     let topic = call.name("topic")?;
     let subject = part.subject.unwrap_or_else(|| side.subject(&topic));
     let schema = schemas::find(call, &subject, choice, kind).await?;
-    let bytes = schemas::encode(&schema, data.get().as_bytes(), &format!("{name}.data")).await?;
+    let is_plain = schemas::registry(call).writes_plain(&topic, side, &schema).await?;
+    let bytes =
+        schemas::encode(&schema, is_plain, data.get().as_bytes(), &format!("{name}.data")).await?;
     let report = json!({
         "type": schemas::type_name(schema.definition.kind()),
         "subject": schema.subject,

@@ -93,6 +93,7 @@ const BY_REGISTRY: &[&str] = &[
     "millrace.registry",
     "millrace.registry.loss",
     "millrace.schema.content.validation",
+    "millrace.schema.value.plain.json",
 ];
 
 /// Properties that are refused unless they are at their defaults: the packer of lz4 knows no levels.

@@ -77,7 +77,11 @@ impl SchemaArgs {
             let schema = schemas.find(&subject, choice).await;
             let schema = schema.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
             let advice = advice(&schema.definition.message_names(), message.as_deref(), name);
-            let json = JsonEncoder::new(schema, message.as_deref());
+            let is_plain = schemas.writes_plain(topic, part, &schema).await;
+            let is_plain =
+                is_plain.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
+            let json =
+                JsonEncoder::new(schema, message.as_deref()).map(|json| json.plain_if(is_plain));
             let option = if message.is_some() { "message" } else { "schema" };
             let json = json.map_err(|why| Failure::new(format!("--{name}-{option}: {why}")))?;
             encoders.push(Encoder { part, json, advice });
