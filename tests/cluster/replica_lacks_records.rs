@@ -273,6 +273,7 @@ fn a_partition_takes_records_during_its_repair() {
     let mut settings = client(&cluster.bootstrap());
     let producer: BaseProducer =
         settings.set("enable.idempotence", "true").create().expect("it is valid");
+    cluster.tool_output("policies set whole --prefix one --min-replicas 3").expect("it is valid");
     let mut run = cluster.start_tool("replicas verify --repair");
     let mut written = 4;
     wait::until("the repair to end", 3 * MINUTE, || {

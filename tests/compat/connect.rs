@@ -43,6 +43,7 @@ fn exactly_once_source(bench: &mut Bench) {
 }
 
 fn files(bench: &mut Bench) {
+    crate::policies::set_example(bench, "file");
     let properties = properties(bench, "files").with("offset.flush.interval.ms", 200);
     let mut workers = [(); 2].map(|()| Worker::start(bench, &properties, ports::free()));
     for worker in &workers {

@@ -159,6 +159,7 @@ impl Words {
 }
 
 fn streams(bench: &mut Bench) {
+    crate::policies::set_example(bench, "word-count-");
     let mut words = Words::new(bench, "");
     let bootstrap = bench.bootstrap();
     let start = |bench: &Bench, name: &str| {
@@ -183,6 +184,7 @@ fn streams(bench: &mut Bench) {
 
 /// The same with `group.protocol=streams`. An instance is killed while the other has its standby.
 fn streams_group(bench: &mut Bench) {
+    crate::policies::set_example(bench, "streams-word-count-");
     let mut words = Words::new(bench, "streams-");
     let settings = "streams.num.standby.replicas=1,streams.session.timeout.ms=6000,\
                     streams.heartbeat.interval.ms=300,streams.initial.rebalance.delay.ms=0";

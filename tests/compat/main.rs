@@ -20,6 +20,7 @@ mod issuer;
 mod kerberos;
 mod measured;
 mod mirror;
+mod policies;
 mod programs;
 mod queues;
 mod quick_start;
@@ -83,6 +84,7 @@ const GROUP_CASES: &[&[Case]] =
 const SECURED_CASES: &[&[Case]] = &[
     tool_users::CASES,
     tool_tokens::CASES,
+    policies::CASES,
     tool_acls::CASES,
     client_logins::CASES,
     tool_transactions::CASES,

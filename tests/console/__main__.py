@@ -6,7 +6,7 @@ from pathlib import Path
 from playwright.sync_api import expect, sync_playwright
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "support"))
-import changes, messages, mirroring, navigation, operations, queues, schema_changes, schemas, search, trouble
+import changes, messages, mirroring, navigation, operations, policies, queues, schema_changes, schemas, search, trouble
 from browser import Site, Tab
 from cluster import PATIENCE_S, Cluster
 from processes import DEADLINE, end_all
@@ -14,7 +14,7 @@ from processes import DEADLINE, end_all
 Case = Callable[[Tab, Cluster], None]
 # The cases share one cluster, which those of `trouble` break.
 CASES: list[Case] = [*navigation.CASES, *messages.CASES, *search.CASES, *changes.CASES,
-                     *operations.CASES, *queues.CASES, *search.LATE_CASES, *schemas.CASES,
+                     *operations.CASES, *queues.CASES, *policies.CASES, *search.LATE_CASES, *schemas.CASES,
                      *schema_changes.CASES, *mirroring.CASES, *trouble.CASES]
 FLAGS = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update",
          "--disable-sync", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]

@@ -22,6 +22,7 @@ mod leader;
 mod limits;
 mod loss;
 mod manifest;
+mod policies;
 pub mod restore;
 mod retry;
 pub mod save;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_client::admin::acls::PatternType;
+use millrace_client::admin::policies::Rules;
 use millrace_model::ResourceKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -44,6 +45,9 @@ pub struct Manifest {
     pub settings: BTreeMap<String, BTreeMap<String, Settings>>,
     pub quotas: Vec<Quota>,
     pub acls: Vec<Acl>,
+    /// The rules of each topic policy. Earlier versions did not write this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<String, Rules>,
     /// What the cluster had and the snapshot lacks, in words.
     pub not_saved: Vec<String>,
     /// What older snapshots have and this one lacks. Earlier versions did not write this field.
@@ -279,6 +283,7 @@ impl Manifest {
             }
             StateKind::Quotas => !self.quotas.is_empty(),
             StateKind::Acls => !self.acls.is_empty(),
+            StateKind::Policies => !self.policies.is_empty(),
         }
     }
 

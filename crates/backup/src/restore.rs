@@ -1,7 +1,7 @@
 //! `millrace restore`: brings a snapshot back, each record at its offset.
 //!
 //! Brokers, topics, groups, the sizes of files and the `risks` are checked before the first change. Each later
-//! step can be repeated. Quotas and ACLs come last, because they may hold this client back.
+//! step can be repeated. Policies, quotas and ACLs come last, because they may hold this client back.
 
 mod layout;
 mod partition;
@@ -210,6 +210,7 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
     } else if !args.wants(StateKind::Settings) {
         settings::keep_those_of_queues(manifest);
     }
+    manifest.policies.retain(|_, _| args.wants(StateKind::Policies));
     manifest.quotas.retain(|_| args.wants(StateKind::Quotas));
     manifest.acls.retain(|_| args.wants(StateKind::Acls));
     manifest.not_saved.retain(|_| !selection.names_topics() && !args.groups_only);
@@ -324,6 +325,7 @@ async fn write(
     drop(progress);
     groups::restore(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
     Box::pin(topic::release_all(cluster, &targets)).await?;
+    crate::policies::restore(cluster, manifest).await.map_err(or_skip("policies"))?;
     access::restore_quotas(cluster, &manifest.quotas).await.map_err(or_skip("quotas"))?;
     access::restore_acls(cluster, &manifest.acls).await.map_err(or_skip("acls"))
 }

@@ -375,6 +375,9 @@ async fn save_parts(
     if selection.has(StateKind::Acls) {
         manifest.acls = access::acls(cluster).await.map_err(or_skip("acls"))?.unwrap_or_default();
     }
+    if selection.has(StateKind::Policies) {
+        crate::policies::save(cluster, manifest).await.map_err(or_skip("policies"))?;
+    }
     if selection.has(StateKind::Groups) {
         let saved = groups::save(cluster, &mut manifest.not_saved).await;
         manifest.groups = saved.map_err(or_skip("groups"))?;

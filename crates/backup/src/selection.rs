@@ -34,12 +34,19 @@ pub enum StateKind {
     Quotas,
     /// The ACLs
     Acls,
+    /// The topic policies
+    Policies,
 }
 
 impl StateKind {
     /// All kinds.
-    pub const ALL: [StateKind; 4] =
-        [StateKind::Groups, StateKind::Settings, StateKind::Quotas, StateKind::Acls];
+    pub const ALL: [StateKind; 5] = [
+        StateKind::Groups,
+        StateKind::Settings,
+        StateKind::Quotas,
+        StateKind::Acls,
+        StateKind::Policies,
+    ];
 
     /// The part's name in a sentence.
     pub fn name(self) -> &'static str {
@@ -48,6 +55,7 @@ impl StateKind {
             StateKind::Settings => "settings",
             StateKind::Quotas => "quotas",
             StateKind::Acls => "ACLs",
+            StateKind::Policies => "topic policies",
         }
     }
 }

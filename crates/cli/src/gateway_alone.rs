@@ -80,6 +80,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
         ));
     }
     let settings = Settings::read(&|name| given.peek(name)).map_err(Failure::new)?;
+    settings.check_outside_broker().map_err(Failure::new)?;
     given.take_all("millrace.gateway.");
     given.warn_of_unused();
     logging::begin_without_node(std::env::var("RUST_LOG").ok().as_deref());

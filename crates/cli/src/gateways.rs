@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use millrace_command_support::failure::Failure;
 use millrace_config::{Config, Settings};
 use millrace_data_path::api::common::mqtt_topics;
@@ -15,7 +16,8 @@ use millrace_gateway::{
     Answerer, AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room,
     SCHEMAS_LISTENER, Serving,
 };
-use millrace_model::Principal;
+use millrace_model::mqtt_routes::ROUTES;
+use millrace_model::{Principal, Secret};
 use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
 use millrace_server::http::gateway_peers;
 use millrace_server::{Broker, Host};
@@ -81,7 +83,9 @@ fn read(settings: &Settings) -> Option<Result<millrace_gateway::Settings, String
 pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
     let node = broker.node();
     let config = node.config();
-    let Some(settings) = read(&config.settings) else {
+    // The file's settings were checked together. The gateway follows dynamic routes by itself.
+    let of_file = config.settings.with_dynamic(&Default::default(), &Default::default());
+    let Some(settings) = read(&of_file) else {
         if let Some(name) = console::first_given(&config.settings, "millrace.gateway.") {
             tracing::warn!(
                 "The setting {name} has no effect: only a broker with {HTTP_LISTENER}, \
@@ -178,6 +182,26 @@ impl Brokers for OwnBroker {
         Some(Box::pin(async {
             task.await.unwrap_or_else(|_| Err("the broker is stopping".to_owned()))
         }))
+    }
+
+    fn mqtt_routes(&self) -> BoxStream<'static, String> {
+        let mut configs = self.1.config.subscribe();
+        configs.mark_changed();
+        Box::pin(futures::stream::unfold(configs, |mut configs| async {
+            configs.changed().await.ok()?;
+            let config = configs.borrow_and_update().clone();
+            Some((config.settings.given_by_name(ROUTES).unwrap_or_default().to_owned(), configs))
+        }))
+    }
+
+    fn route_proof(&self, principal: &Principal) -> Option<Secret<Vec<u8>>> {
+        let image = self.1.image();
+        let secret = image.cluster_secret().filter(|_| self.1.authorizer.is_enabled())?;
+        Some(millrace_security::route_proof(secret.expose(), principal))
+    }
+
+    fn is_open_topic(&self, principal: &Principal, topic: &str) -> bool {
+        self.1.authorizer.is_open_topic(&self.1.image(), principal, topic)
     }
 
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String> {

@@ -26,7 +26,7 @@ const GROUPS: &[(&str, &str, &str)] = &[
         "get-offsets records all-groups txn transactions share-groups console-share-consumer \
          streams-groups streams-application-reset",
     ),
-    ("Control access", "acls security", "delegation-tokens"),
+    ("Control access", "acls policies usage security", "delegation-tokens"),
     ("Inspect files and protocols", "", "dump-log metadata-shell api-versions"),
     (
         "Kafka's test tools",

@@ -17,6 +17,7 @@ mod commands {
     mod own_name;
     mod patterns;
     mod places;
+    mod policies;
     mod policy_service;
     mod private_files;
     mod queues;

@@ -9,6 +9,7 @@ pub mod moves;
 pub mod nodes;
 pub mod pages;
 pub mod partitions;
+pub mod policies;
 pub mod producers;
 pub mod quotas;
 mod requests;

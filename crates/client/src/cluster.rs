@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use millrace_host::{Budget, Host, Mutex};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Secret, TopicId};
 use millrace_protocol::Message;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -156,12 +156,28 @@ impl ClusterClient {
     /// so a call that may wait long would delay the others.
     #[must_use]
     pub fn with_own_connections(&self) -> ClusterClient {
+        self.with_security(self.0.security.clone())
+    }
+
+    /// Like [`ClusterClient::with_own_connections`], but each connection shows an MQTT gateway's proof after its login.
+    #[must_use]
+    pub fn with_route_proof(&self, proof: Secret<Vec<u8>>) -> ClusterClient {
+        let mut security = self.0.security.clone();
+        security.route_proof = Some(Arc::new(proof));
+        self.with_security(security)
+    }
+
+    pub(crate) fn route_proof(&self) -> Option<&[u8]> {
+        Some(self.0.security.route_proof.as_ref()?.expose())
+    }
+
+    fn with_security(&self, security: Security) -> ClusterClient {
         let state = &self.0;
         ClusterClient(Arc::new(ClusterState {
             host: state.host.clone(),
             bootstrap: state.bootstrap.clone(),
             client_id: state.client_id.clone(),
-            security: state.security.clone(),
+            security,
             limit: state.limit,
             cache: Mutex::default(),
             waits: Waits::new(state.host.clock.clone()),

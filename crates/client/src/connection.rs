@@ -19,8 +19,10 @@ use bytes::{Buf, Bytes};
 use futures::future::{BoxFuture, FutureExt};
 use millrace_host::{BoxStream, Mutex};
 use millrace_protocol::api::ApiKey;
+use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::metadata_request::MetadataRequest;
 use millrace_protocol::messages::metadata_response::MetadataResponse;
+use millrace_protocol::route_proof;
 use millrace_protocol::{Decode, Message};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -130,7 +132,28 @@ impl Connection {
         });
         tasks.spawn(FrameWriter { state: state.clone(), stream: writer }.run(frames, session));
         tasks.spawn(read_responses(state.clone(), reader));
-        Ok(Connection(Arc::new(CloseOnDrop(state))))
+        let connection = Connection(Arc::new(CloseOnDrop(state)));
+        Box::pin(connection.show_route_proof()).await?;
+        Ok(connection)
+    }
+
+    /// The caller limits the time of the whole handshake.
+    async fn show_route_proof(&self) -> Result<(), ClientError> {
+        let Some(proof) = &self.state().dialer.security.route_proof else { return Ok(()) };
+        let mut request = ApiVersionsRequest {
+            client_software_name: "millrace".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        route_proof::add(&mut request.unknown_tagged_fields, proof.expose());
+        // A broker that has just started may not know the cluster's secret yet, so the next connection tries again.
+        match self.call(&request, LOOK_UP_LIMIT).await?.error_code {
+            0 => Ok(()),
+            _ => Err(self
+                .state()
+                .dialer
+                .broken(std::io::Error::other("the broker refuses the proof of the MQTT gateway"))),
+        }
     }
 
     fn state(&self) -> &ConnectionState {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use millrace_host::gssapi::{self, Initiator};
 use millrace_host::tls::{Lookup, Tls};
 use millrace_host::{Host, disk, text};
+use millrace_model::Secret;
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_security::{
     ADMIN_NODE, ClientCredential, JaasEntry, JaasFile, Mechanism, SettingError,
@@ -37,6 +38,8 @@ const CLASSES: [(&str, &[&str]); 4] = [
 pub struct Security {
     tls: Option<Arc<Tls>>,
     sasl: Option<Arc<Sasl>>,
+    /// What an MQTT gateway shows after each login, if it writes and reads by the grant of a route.
+    pub(crate) route_proof: Option<Arc<Secret<Vec<u8>>>>,
 }
 
 /// Where each login gets its credential.
@@ -59,7 +62,7 @@ pub enum Sasl {
 impl Security {
     /// The protocol that has these parts.
     pub fn new(tls: Option<Tls>, sasl: Option<Arc<Sasl>>) -> Security {
-        Security { tls: tls.map(Arc::new), sasl }
+        Security { tls: tls.map(Arc::new), sasl, route_proof: None }
     }
 
     /// Reads `security.protocol` and the `ssl.*` and `sasl.*` properties that it needs, and opens
@@ -87,7 +90,7 @@ impl Security {
         let tls = has_tls.then(|| Tls::load(lookup, &*host.disk)).transpose();
         let tls = tls.map_err(|error| SettingError(error.0))?;
         let sasl = has_sasl.then(|| Sasl::read(host, lookup, jaas_file)).transpose()?;
-        Ok(Security { tls: tls.map(Arc::new), sasl: sasl.map(Arc::new) })
+        Ok(Security { route_proof: None, tls: tls.map(Arc::new), sasl: sasl.map(Arc::new) })
     }
 
     /// The value of `security.protocol`.

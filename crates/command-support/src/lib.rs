@@ -17,6 +17,7 @@ pub mod java;
 pub mod mirror_notes;
 pub mod moves;
 pub mod output;
+pub mod policies;
 pub mod progress;
 pub mod properties;
 pub mod recover;
@@ -27,6 +28,7 @@ pub mod table;
 pub mod topic_filter;
 pub mod txn_diagnosis;
 pub mod units;
+pub mod usage;
 mod wait_notice;
 
 use futures::future::LocalBoxFuture;

@@ -2,9 +2,9 @@
 //! `ControllerConfigurationValidator`, `DynamicBrokerConfig`).
 
 use millrace_host::properties::Properties;
-use millrace_metadata::decide::ConfigRules;
+use millrace_metadata::decide::{ConfigRules, Exemptions};
 use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
-use millrace_model::{ErrorCode, TopicName};
+use millrace_model::{ErrorCode, TopicName, mqtt_routes, set_of};
 
 use crate::names::{row_of, split_prefix};
 use crate::security::Layer;
@@ -19,6 +19,15 @@ pub struct TableRules<'a> {
     pub settings: &'a Settings,
     /// The cluster before the change.
     pub image: &'a Image,
+    /// The parts of topic policies that the sender of the change need not obey.
+    pub exemptions: Exemptions,
+}
+
+impl<'a> TableRules<'a> {
+    /// The rules for a sender without exemptions.
+    pub fn new(settings: &'a Settings, image: &'a Image) -> TableRules<'a> {
+        TableRules { settings, image, exemptions: Exemptions::default() }
+    }
 }
 
 impl ConfigRules for TableRules<'_> {
@@ -54,6 +63,22 @@ impl ConfigRules for TableRules<'_> {
                 super::subscription::Subscription::parse(settings).map(drop)
             }
         }
+    }
+
+    fn topic_value(&self, name: &str, value: &str) -> Result<String, String> {
+        let unknown = || format!("Unknown topic config name: {name}");
+        property(Scope::Topic, name).ok_or_else(unknown)?.check(Some(value))
+    }
+
+    fn inherited_values(&self, image: &Image, name: &str) -> Vec<String> {
+        let values = image.brokers().filter_map(|broker| {
+            topic::value_by_name(&self.settings.of_broker(image, broker), &Properties::new(), name)
+        });
+        Vec::from_iter(set_of(values))
+    }
+
+    fn exemptions(&self) -> Exemptions {
+        self.exemptions
     }
 }
 
@@ -120,6 +145,9 @@ fn validate_broker(name: &str, stored: &Properties, settings: &Properties) -> Re
     for (name, value) in settings {
         let Some(row) = row_of(name) else { continue };
         row.check(Some(value)).map_err(invalid_request)?;
+    }
+    if let Some(routes) = settings.get(mqtt_routes::ROUTES) {
+        mqtt_routes::parse(routes).map_err(invalid_request)?;
     }
     let set = Settings::default().with_dynamic(settings, &Properties::new());
     super::limits(&set).map(drop).map_err(|error| invalid_request(error.0))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_host::properties::Properties;
-use millrace_metadata::{Image, Resource, config_names};
+use millrace_metadata::{Broker, Image, Resource, config_names};
 use millrace_model::{BrokerId, SafetySetting, set_of};
 
 use crate::deletion_defaults;
@@ -89,6 +89,15 @@ impl Settings {
             settings.of_others = Arc::new(canonical(&deletion_defaults::shared_by(&others)));
         }
         settings
+    }
+
+    /// The settings of another broker, as far as `image` tells them. This node's file stands in for the rest.
+    pub(crate) fn of_broker(&self, image: &Image, broker: &Broker) -> Settings {
+        let for_all = configs_of(image, &Resource::cluster());
+        let own = configs_of(image, &Resource::broker(broker.id));
+        let mut registered = broker.file_defaults.clone();
+        registered.retain(|_, value| !value.is_empty());
+        Settings { confirmed: Arc::new(canonical(&registered)), ..self.with_dynamic(for_all, own) }
     }
 
     /// The settings by which the other brokers delete, as far as they agree. A leader must not take a record in a

@@ -14,6 +14,7 @@ mod groups;
 mod messages;
 mod mirrors;
 mod moves;
+mod policies;
 mod quotas;
 mod reassign;
 mod resend;
@@ -21,6 +22,7 @@ mod reset;
 mod schemas;
 mod topics;
 mod transactions;
+mod usage;
 mod users;
 
 use std::sync::Arc;
@@ -120,6 +122,10 @@ routes! {
     POST "moves/cancel-all" => moves::cancel_all, "";
     POST "moves/cancel-job" => moves::cancel_job, "id";
     POST "moves/resume" => moves::resume, "";
+    GET "policies" => policies::list, "q skip limit";
+    POST "policies/set" => policies::set, "name rules";
+    POST "policies/delete" => policies::delete, "name";
+    GET "usage" => usage::list, "of q skip limit";
     GET "quotas" => quotas::list, "q skip limit";
     POST "quotas/alter" => quotas::alter, "entity changes";
     GET "configs" => configs::describe, "kind name";

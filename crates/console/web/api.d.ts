@@ -382,6 +382,25 @@ declare namespace Api {
     obstacle: string | null;
   }
 
+  interface Policy {
+    name: string;
+    rules: { name: string; value: string }[];
+    topics: number;
+    partitions: number;
+    violation_count: number;
+    /** The first violations. The topic is null for a rule about all topics together. */
+    violations: { topic: string | null; rule: string; found: string }[];
+  }
+
+  /** A topic or a policy has the first two numbers, and a user has the last two. */
+  interface UsageRow {
+    name: string;
+    local_bytes?: number;
+    tiered_bytes?: number;
+    written_bytes?: number;
+    read_bytes?: number;
+  }
+
   /** Null stands for the default. */
   type QuotaEntity = { user?: string | null; "client-id"?: string | null; ip?: string | null };
   interface Quota {
@@ -498,6 +517,9 @@ declare namespace Api {
     subject: Subject;
     schema: Schema;
     "schemas/messages": { items: string[] };
+    policies: Page<Policy>;
+    /** `gaps` says why the figures are too low. */
+    usage: Page<UsageRow> & { gaps: string[]; latest_start_ms: Long };
     quotas: Page<Quota>;
     configs: { items: Config[] };
     acls: Page<Acl>;
@@ -540,6 +562,8 @@ declare namespace Api {
     "moves/cancel-all": {};
     "moves/cancel-job": { id: string };
     "moves/resume": {};
+    "policies/set": { name: string; rules: string };
+    "policies/delete": { name: string };
     "quotas/alter": { entity: QuotaEntity; changes: Record<string, string | null> };
     "configs/alter": Resource & { changes: Record<string, string | null> };
     "acls/create": Acl;

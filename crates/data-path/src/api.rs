@@ -25,6 +25,7 @@ use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
 use crate::node::budgets::Account;
 use crate::node::image_cache::ImageCache;
+use crate::telemetry::metrics::UserTraffic;
 pub use millrace_config::SecurityProtocol;
 
 pub mod common;
@@ -192,6 +193,11 @@ pub struct RequestFrame {
 }
 
 impl Context {
+    /// The counters of what the caller has written and read.
+    pub fn traffic(&self) -> &UserTraffic {
+        self.caller.traffic.get_or_init(|| self.node.metrics.users.of(&self.caller.principal))
+    }
+
     /// The context of a client before its first request.
     pub fn new(node: Arc<Node>, apis: &'static [Api], caller: Caller) -> Context {
         let account = node.budgets.account(&caller.principal, caller.address.ip());

@@ -47,6 +47,8 @@ pub struct Node {
     pub cluster_id: Arc<str>,
     /// This run of the process.
     pub incarnation: Incarnation,
+    /// When this run began.
+    pub started_at: millrace_model::Timestamp,
     /// Network, disk, time, randomness and tasks.
     pub host: Host,
     /// The metadata quorum: images, decisions, forwarding.

@@ -7,5 +7,6 @@
 pub mod client_metrics;
 pub mod logging;
 pub mod metrics;
+pub mod sizes;
 
 pub use metrics::GatewayCounts;

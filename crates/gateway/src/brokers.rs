@@ -4,7 +4,8 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
-use millrace_model::Principal;
+use futures::stream::BoxStream;
+use millrace_model::{Principal, Secret};
 
 /// What a line of the audit log says about a caller.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +42,22 @@ pub trait Brokers: Send + Sync {
     /// in-sync replicas have it. `None` outside a broker.
     fn store_rejected(&self, _batch: Vec<u8>) -> Option<BoxFuture<'static, Result<(), String>>> {
         None
+    }
+
+    /// The setting with the MQTT routes: its present value at once, and then its value after each change of settings.
+    /// A gateway outside a broker keeps the routes of its start.
+    fn mqtt_routes(&self) -> BoxStream<'static, String> {
+        Box::pin(futures::stream::empty())
+    }
+
+    /// What makes brokers accept the grant of a route for `principal`. `None` if they ask for no permissions.
+    fn route_proof(&self, _principal: &Principal) -> Option<Secret<Vec<u8>>> {
+        None
+    }
+
+    /// Whether `principal` may use `topic` only because all users may.
+    fn is_open_topic(&self, _principal: &Principal, _topic: &str) -> bool {
+        true
     }
 
     /// An ACL by host that could give `principal` more rights through a gateway than at `address`,

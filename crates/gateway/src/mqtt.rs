@@ -25,6 +25,7 @@ mod gateway;
 mod greeting;
 mod history;
 mod hub;
+mod identity;
 mod inbox;
 mod job;
 mod lane;
@@ -41,6 +42,7 @@ mod rejected;
 mod retained;
 mod rights;
 mod routes;
+mod routing;
 mod stream;
 mod subscriber;
 mod survey;
@@ -53,9 +55,11 @@ mod writing;
 
 use std::sync::Arc;
 
+use futures::{FutureExt, StreamExt};
 use millrace_edge::Port;
 use millrace_host::BoxStream;
 use millrace_host::tls::Lookup;
+use millrace_model::mqtt_routes::ROUTES;
 use tokio::sync::Semaphore;
 
 use crate::frame::Frame;
@@ -66,13 +70,12 @@ use certificates::Certificates;
 use client_ids::ClientIds;
 use connection::Connection;
 use copies::Copies;
-use feed::Feed;
 use gateway::Gateway;
 use hub::Hub;
 use limits::{DEFAULT_PACKET_BYTES, MAX_DELAYED_WILLS, MAX_LONE_WRITES, MAX_PACKET_BYTES};
 use rejected::Pace;
 use rights::Rights;
-use routes::{ROUTES, Routes};
+use routes::Routes;
 use websocket::Origins;
 
 const RETAINED_TOPICS: &str = "millrace.gateway.mqtt.retained.topics";
@@ -111,6 +114,17 @@ impl Settings {
         })
     }
 
+    /// Refuses routes with placeholders. Only a broker can grant a device a topic without an ACL.
+    pub fn check_outside_broker(&self) -> Result<(), String> {
+        if self.routes.topics().any(|topic| self.routes.has_placeholders(topic)) {
+            return Err(format!(
+                "{ROUTES} has %u or %c, which only the gateway inside a broker can enforce; set \
+                 millrace.gateway.mqtt.listener on the brokers instead."
+            ));
+        }
+        Ok(())
+    }
+
     /// What may be a mistake, each a sentence for the operator.
     pub fn warnings(&self) -> Vec<String> {
         self.routes.warnings()
@@ -120,7 +134,6 @@ impl Settings {
 /// Serves the port for ever.
 pub async fn serve(frame: Frame, settings: Settings) {
     let Frame { mut socket, tls, logins } = frame;
-    settings.routes.log();
     let tasks = logins.host.tasks.clone();
     let budget = Budget::new(logins.room.writer_bytes, settings.max_packet_bytes);
     let client_ids = ClientIds::new(logins.brokers.clone());
@@ -129,25 +142,28 @@ pub async fn serve(frame: Frame, settings: Settings) {
         own_ids.upgrade().map(|ids| ids.answer(question)).unwrap_or_default()
     }));
     let gateway = Arc::new(Gateway {
-        hub: Hub::new(&settings.routes, &logins),
+        hub: Hub::new(&logins),
         absences: Absences::default(),
         rights: Rights::default(),
-        copies: Copies::new(&settings.routes, &settings.retained_topics),
+        copies: Copies::new(settings.retained_topics),
         rejection_pace: Pace::default(),
         certificates: settings.certificates,
         origins: settings.origins,
         tls,
         logins,
-        routes: Arc::new(settings.routes),
+        routing: Default::default(),
         max_packet_bytes: settings.max_packet_bytes,
         client_ids,
         budget,
         lone_writes: Semaphore::new(MAX_LONE_WRITES),
         delayed_wills: Semaphore::new(MAX_DELAYED_WILLS),
     });
-    for topic in gateway.hub.audiences.keys() {
-        tasks.spawn(Feed::new(gateway.clone(), topic.clone()).run());
+    routing::install(&gateway, settings.routes);
+    let mut changes = gateway.logins.brokers.mqtt_routes().fuse();
+    if let Some(Some(present)) = changes.next().now_or_never() {
+        routing::install_setting(&gateway, &present);
     }
+    tasks.spawn(routing::follow(gateway.clone(), changes.boxed()));
     loop {
         let stream = socket.next().await;
         tasks.spawn(serve_device(gateway.clone(), stream));

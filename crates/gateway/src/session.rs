@@ -1,8 +1,8 @@
 //! The client and the producer of one credential, which all callers with that credential share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use millrace_client::{
     Acks, ClientError, ClusterClient, Producer, ProducerIdentity, ProducerOptions, ProducerRecord,
@@ -11,6 +11,7 @@ use millrace_client::{
 use millrace_host::{Clock, Mutex};
 use millrace_model::Principal;
 
+use crate::brokers::Brokers;
 use crate::counters::{Counters, count};
 use crate::limits::{
     DELIVERY_TIMEOUT, MAX_KEPT_PRODUCER_IDS, MAX_KEPT_PRODUCER_IDS_PER_PRINCIPAL,
@@ -23,6 +24,8 @@ pub struct Session {
     pub client: ClusterClient,
     principal: Principal,
     writer: Mutex<Option<Writer>>,
+    /// The same login with the grant of the MQTT routes, once a device has needed it.
+    granted: OnceLock<Arc<Session>>,
     kept_ids: Arc<KeptProducerIds>,
     counters: Arc<Counters>,
 }
@@ -78,7 +81,23 @@ impl Session {
         kept_ids: Arc<KeptProducerIds>,
         counters: Arc<Counters>,
     ) -> Session {
-        Session { client, principal, writer: Mutex::default(), kept_ids, counters }
+        let granted = OnceLock::new();
+        Session { client, principal, writer: Mutex::default(), granted, kept_ids, counters }
+    }
+
+    /// A session of the same user that may write and read any topic which no ACL denies. **Use it only for messages
+    /// whose route or permission the gateway has checked** (MQTT-12).
+    pub fn with_route_grant(self: &Arc<Self>, brokers: &dyn Brokers) -> Arc<Session> {
+        if let Some(granted) = self.granted.get() {
+            return granted.clone();
+        }
+        let Some(proof) = brokers.route_proof(&self.principal) else { return self.clone() };
+        let granted = self.granted.get_or_init(|| {
+            let client = self.client.with_route_proof(proof);
+            let Session { principal, kept_ids, counters, .. } = &**self;
+            Arc::new(Session::new(client, principal.clone(), kept_ids.clone(), counters.clone()))
+        });
+        granted.clone()
     }
 
     /// The producer that all callers share now. It is replaced after a failure.

@@ -99,6 +99,11 @@ impl Settings {
         reasons
     }
 
+    /// Refuses what only a gateway inside a broker can do. The error is a sentence for the operator.
+    pub fn check_outside_broker(&self) -> Result<(), String> {
+        self.mqtt.as_ref().map_or(Ok(()), |(_, mqtt)| mqtt.check_outside_broker())
+    }
+
     /// What may be a mistake although the gateways start, each a sentence for the operator.
     pub fn warnings(&self) -> Vec<String> {
         self.mqtt.as_ref().map(|(_, mqtt)| mqtt.warnings()).unwrap_or_default()

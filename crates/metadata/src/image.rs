@@ -8,6 +8,7 @@ mod erasures;
 mod index;
 mod jobs;
 mod lost_majority;
+mod policies;
 mod rows;
 mod security;
 mod settings;
@@ -77,6 +78,7 @@ pub struct Image {
     tiers: tiers::Tiers,
     erasures: ErasureState,
     jobs: jobs::Jobs,
+    policies: policies::Policies,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,
@@ -162,7 +164,10 @@ impl Image {
     }
 
     /// The topics whose names are at least `first`, by name.
-    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = &Arc<Topic>> {
+    pub fn topics_from<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
         let names = (Bound::Included(first), Bound::Unbounded);
         self.topics_by_name.range::<_, str>(names).map(|(_, topic)| topic)
     }

@@ -26,6 +26,7 @@ mod image;
 mod job;
 pub mod moves;
 mod partition;
+mod policy;
 mod quota;
 pub mod record;
 mod sessions;
@@ -50,6 +51,7 @@ pub use image::{
 };
 pub use job::{BalancerState, Job, JobOutcome, JobRecord, Pace};
 pub use partition::{Partition, Recovery, SharedState, UNASSIGNED_DIRECTORY};
+pub use policy::{Policy, Rule};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 pub use record::{
     Batch, BatchWriter, DecodeError, PartitionChange, Record, SecurityRecord, TierRecord, TooLarge,

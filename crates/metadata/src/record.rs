@@ -20,6 +20,7 @@ use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
 use crate::erasure::ErasureRecord;
 use crate::job::JobRecord;
 use crate::partition::Partition;
+use crate::policy::Policy;
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
 pub use crate::partition::PartitionChange;
@@ -170,6 +171,13 @@ pub enum Record {
     Erasure(ErasureRecord),
     /// A job or the balancer changed.
     Job(JobRecord),
+    /// A topic policy has these rules, or is gone.
+    Policy {
+        /// The policy's name.
+        name: String,
+        /// The whole policy; `None` removes it.
+        policy: Option<Arc<Policy>>,
+    },
 }
 
 /// A fact about tiered storage.
@@ -223,7 +231,7 @@ pub enum SecurityRecord {
         /// The mechanism of the credential that is gone.
         mechanism: ScramMechanism,
     },
-    /// The random key from which all nodes make up the salts of unknown SCRAM users.
+    /// The cluster's secret. From it, nodes make up the salts of unknown SCRAM users, and gateways prove their routes.
     DecoyKey(Secret<Vec<u8>>),
     /// A delegation token is new, or has a new expiry.
     DelegationToken(Arc<DelegationToken>),

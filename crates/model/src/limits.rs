@@ -591,8 +591,5 @@ pub const MAX_RECENT_FENCINGS: usize = 1_000;
 /// A topic or partition without traffic for this long has no series of its own on `/metrics`.
 pub const METRICS_IDLE_AFTER: std::time::Duration = std::time::Duration::from_secs(15 * 60);
 
-/// Topics whose size `/metrics` shows, idle or not.
-pub const LARGEST_TOPICS_SHOWN: usize = 20;
-
 /// Accounts of quotas that `/metrics` shows. Clients choose their ids, and so the number of accounts.
 pub const MAX_QUOTA_ACCOUNTS_SHOWN: usize = 500;

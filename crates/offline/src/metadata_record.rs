@@ -133,6 +133,11 @@ fn fields(record: &Record) -> (&'static str, Value) {
         Record::Tier(record) => tier(record),
         Record::Erasure(record) => erasure(record),
         Record::Job(record) => job(record),
+        Record::Policy { name, policy } => {
+            let rules = policy.iter().flat_map(|policy| policy.rules());
+            let rules = Vec::from_iter(rules.map(|(rule, value)| format!("{rule} {value}")));
+            ("Policy", object! {"name": name.as_str(), "rules": rules.join("; ")})
+        }
     }
 }
 

@@ -72,6 +72,8 @@ pub struct Bootstrap {
     pub settings: Vec<(String, String)>,
     /// The users of `format --add-scram`.
     pub users: Vec<ScramUser>,
+    /// Whether the cluster needs its secret even without SCRAM users, because an authorizer must accept MQTT routes.
+    pub needs_secret: bool,
 }
 
 /// When the quorum tidies up, and how long it waits at a start.

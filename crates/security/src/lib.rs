@@ -14,6 +14,7 @@ mod mechanism;
 mod names;
 mod oauth;
 mod plain;
+mod route_proof;
 mod scram;
 mod server_login;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use oauth::signed::SignedTokens;
 pub use oauth::unsecured::{UnsecuredLogin, UnsecuredTokens};
 pub use oauth::{TokenValidator, bearer_extensions, lacks_key, unverified_identity};
 pub use plain::PlainUsers;
+pub use route_proof::route_proof;
 pub use scram::user::ScramUser;
 pub use scram::{SCRAM_ITERATIONS, ScramCredential, token_hmac};
 pub use server_login::{ServerLogin, ServerStep};

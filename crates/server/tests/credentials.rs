@@ -80,17 +80,17 @@ async fn iterations(wire: &mut Wire, names: &[&str]) -> Vec<(ErrorCode, Vec<i32>
 }
 
 #[tokio::test]
-async fn the_first_scram_user_brings_the_decoy_key_and_later_ones_keep_it() {
+async fn the_first_scram_user_brings_the_cluster_secret_and_later_ones_keep_it() {
     let node = TestNode::start("").await;
     let mut wire = node.connect().await;
     let mut images = node.broker.node().quorum.images();
-    assert!(images.borrow().decoy_key().is_none());
+    assert!(images.borrow().cluster_secret().is_none());
     let mut keys = Vec::new();
     for name in ["first", "second"] {
         assert_eq!(alter(&mut wire, &[], vec![upsertion(name, 1, 4096)]).await, [ErrorCode::None]);
         let image = images.wait_for(|image| image.scram_users().len() > keys.len()).await.unwrap();
         let restored = millrace_metadata::Image::decode_snapshot(image.encode_snapshot()).unwrap();
-        keys.push(restored.decoy_key().unwrap().clone());
+        keys.push(restored.cluster_secret().unwrap().clone());
     }
     assert_eq!(keys[0], keys[1]);
 }

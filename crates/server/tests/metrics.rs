@@ -5,6 +5,8 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use millrace_model::ErrorCode;
+use millrace_protocol::messages::alter_policy_request::{AlterPolicyRequest, WantedRule};
+use millrace_protocol::messages::alter_policy_response::AlterPolicyResponse;
 use millrace_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use millrace_protocol::messages::delete_topics_response::DeleteTopicsResponse;
 use millrace_protocol::messages::fetch_request::FetchRequest;
@@ -111,6 +113,13 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     metrics.tls_stores_checked("PLAINTEXT", false, Some(1));
     metrics.gateways.read_by(Box::new(|| vec![Default::default()]));
     let names = CATALOG.lines().skip(1).filter_map(|row| row.split('\t').next());
+    let policy = AlterPolicyRequest {
+        name: "all".into(),
+        rules: Some(vec![WantedRule { name: "prefix".into(), ..Default::default() }]),
+        ..Default::default()
+    };
+    let set: AlterPolicyResponse = wire.ask(0, &policy).await;
+    assert_eq!(set.error_code, 0);
     let names = Vec::from_iter(names.filter(|name| *name != OF_FOLLOWERS));
     let served = table(&expect(&node, &names.join("\n")).await);
     let manual = reference("metrics.md");

@@ -190,7 +190,6 @@ fn offsets_epochs_and_producers_survive_sleep_and_a_power_cut() {
         assert_eq!((row.log_start, row.log_end, row.size_bytes), (Offset(4), Offset(12), size));
         assert_eq!((row.first_epoch, row.last_epoch), (LeaderEpoch(1), LeaderEpoch(3)));
         assert_eq!(machine.store.metrics().total.bytes, size);
-        assert_eq!(machine.store.metrics().largest_topics, [(size, topic("t"))]);
         machine.wake(0).await.unwrap();
         assert_eq!(
             (machine.store.metrics().total.bytes, machine.store.metrics().dormant),

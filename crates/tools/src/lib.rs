@@ -26,9 +26,9 @@ use millrace_command_support::recover::RecoverArgs;
 use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
     delegation_tokens, doctor, e2e_latency, erase, features, get, get_offsets, groups,
-    leader_election, log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions,
-    records, replica_verification, replicas, schemas, streams_reset, tier, topics, transactions,
-    txn, verifiable,
+    leader_election, log_dirs, moves, policies, produce, producer_perf, queue, quorum,
+    reassign_partitions, records, replica_verification, replicas, schemas, streams_reset, tier,
+    topics, transactions, txn, usage, verifiable,
 };
 
 macro_rules! verbs {
@@ -119,6 +119,10 @@ verbs! {
     Rebalance(moves::rebalance::MoveArgs) => moves::rebalance::run,
     /// Show or cancel the moves that the cluster runs, or pause its balancer
     Moves(moves::status::MovesArgs) => moves::status::run,
+    /// Limit the topics with a name prefix: their replicas, partitions, settings and names
+    Policies(policies::PoliciesArgs) => policies::run,
+    /// Show the bytes that each policy and topic stores, and that each user has written and read
+    Usage(usage::UsageArgs) => usage::run,
     /// Elect leaders of partitions
     LeaderElection(leader_election::LeaderElectionArgs) => leader_election::run,
     /// Print the sizes of replicas in each log directory

@@ -17,6 +17,7 @@ use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid, set_of};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
+use millrace_protocol::temporary;
 
 use super::layout::Layout;
 use super::partition::TargetLog;
@@ -75,7 +76,7 @@ pub async fn create_all(
     let mut ids = Vec::new();
     for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
         let topics = some.iter().map(|target| target.creatable(&target.held_settings()));
-        let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
+        let request = request_to_hold(topics.collect());
         // `create` finds and words any failure.
         let _ = Box::pin(cluster.call(&request)).await;
         let known = Box::pin(examine_all(cluster, some)).await;
@@ -88,6 +89,11 @@ pub async fn create_all(
         ids.extend(concurrently(created).await?);
     }
     Ok(ids)
+}
+
+/// The settings of held topics are temporary, so topic policies need not refuse them.
+fn request_to_hold(topics: Vec<CreatableTopic>) -> CreateTopicsRequest {
+    CreateTopicsRequest { topics, unknown_tagged_fields: temporary::mark(), ..Default::default() }
 }
 
 /// Refuses existing topics unless they come from this snapshot, and returns the complete ones. Only a
@@ -181,8 +187,9 @@ pub async fn release_all(cluster: &ClusterClient, targets: &[Target<'_>]) -> Res
 impl Target<'_> {
     /// Checks that the controller would create the topic.
     async fn check_absent(&self) -> Result<(), Failure> {
-        let checked = retry(self.cluster, || self.ask_to_create(&self.saved.settings, true)).await;
-        checked.map_err(|error| self.not_created(&error))
+        let topics = vec![self.creatable(&self.saved.settings)];
+        let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
+        retry(self.cluster, || self.ask(&request)).await.map_err(|error| self.not_created(&error))
     }
 
     /// Refuses an existing topic unless it comes from this snapshot. True if it is complete. It examines
@@ -239,8 +246,15 @@ impl Target<'_> {
 
     /// Creates the held topic, unless it exists already.
     async fn create(&self) -> Result<TopicId, Failure> {
-        let settings = self.held_settings();
-        match retry(self.cluster, || self.ask_to_create(&settings, false)).await {
+        let request = request_to_hold(vec![self.creatable(&self.held_settings())]);
+        match retry(self.cluster, || self.ask(&request)).await {
+            Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
+                return Err(Failure::new(format!(
+                    "cannot create topic {}: {error} A restore suspends retention and compaction \
+                     until the topic is complete; under a policy, that needs Alter on the cluster",
+                    self.name
+                )));
+            }
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
             created => created.map_err(|error| self.not_created(&error))?,
         }
@@ -351,14 +365,8 @@ impl Target<'_> {
         Ok((found.id, time == self.began_ms))
     }
 
-    async fn ask_to_create(
-        &self,
-        settings: &Settings,
-        validate_only: bool,
-    ) -> Result<(), ClientError> {
-        let topics = vec![self.creatable(settings)];
-        let request = CreateTopicsRequest { topics, validate_only, ..Default::default() };
-        let mut results = self.cluster.call(&request).await?.topics.into_iter();
+    async fn ask(&self, request: &CreateTopicsRequest) -> Result<(), ClientError> {
+        let mut results = self.cluster.call(request).await?.topics.into_iter();
         results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
     }
 
@@ -371,6 +379,7 @@ impl Target<'_> {
             }
             Some(ErrorCode::InvalidReplicationFactor) => " (see --replication-factor)",
             Some(ErrorCode::InvalidConfig) => " (see --config)",
+            Some(ErrorCode::PolicyViolation) => " (see --config and --replication-factor)",
             _ => "",
         };
         Failure::new(format!("cannot create topic {}: {error}{advice}", self.name))

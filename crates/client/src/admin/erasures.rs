@@ -186,7 +186,11 @@ impl ClusterClient {
     /// The ids, the completion and the topics of the erasures in topics that this client may read, the open ones
     /// last. The zero id stands for those that the cluster has forgotten.
     pub async fn erasures_for_reader(&self) -> Result<Vec<Erasure>, ClientError> {
-        self.erasures(Uuid::ZERO, report::question()).await
+        let mut fields = report::question();
+        if let Some(proof) = self.route_proof() {
+            millrace_protocol::route_proof::add(&mut fields, proof);
+        }
+        self.erasures(Uuid::ZERO, fields).await
     }
 
     async fn erasures(

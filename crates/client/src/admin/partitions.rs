@@ -106,6 +106,19 @@ impl ClusterClient {
         targets: &[(&TopicPartition, Option<&[BrokerId]>)],
         allow_replication_factor_change: bool,
     ) -> Result<PartitionResults, ClientError> {
+        let request = AlterPartitionReassignmentsRequest {
+            allow_replication_factor_change,
+            ..Default::default()
+        };
+        self.reassign_by(request, targets).await
+    }
+
+    /// Like [`ClusterClient::alter_reassignments`], with the options of `request`.
+    pub async fn reassign_by(
+        &self,
+        request: AlterPartitionReassignmentsRequest,
+        targets: &[(&TopicPartition, Option<&[BrokerId]>)],
+    ) -> Result<PartitionResults, ClientError> {
         let partitions = targets.iter().map(|((topic, index), replicas)| {
             (topic.clone(), ReassignablePartition::new(*index, replicas.map(broker_ids)))
         });
@@ -113,9 +126,8 @@ impl ClusterClient {
             by_topic(partitions).map(|(name, partitions)| ReassignableTopic::new(name, partitions));
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.limit_ms(),
-            allow_replication_factor_change,
             topics: topics.collect(),
-            ..Default::default()
+            ..request
         };
         let answer = self.call_controller(&request).await?;
         ClientError::check(answer.error_code, answer.error_message)?;

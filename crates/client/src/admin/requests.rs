@@ -19,6 +19,10 @@ admin_requests! {
         => alter_client_quotas_response::AlterClientQuotasResponse;
     alter_moves_request::AlterMovesRequest => alter_moves_response::AlterMovesResponse;
     describe_moves_request::DescribeMovesRequest => describe_moves_response::DescribeMovesResponse;
+    alter_policy_request::AlterPolicyRequest => alter_policy_response::AlterPolicyResponse;
+    describe_policies_request::DescribePoliciesRequest
+        => describe_policies_response::DescribePoliciesResponse;
+    describe_usage_request::DescribeUsageRequest => describe_usage_response::DescribeUsageResponse;
     alter_replica_log_dirs_request::AlterReplicaLogDirsRequest
         => alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
     alter_user_scram_credentials_request::AlterUserScramCredentialsRequest

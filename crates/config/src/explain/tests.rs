@@ -24,7 +24,9 @@ fn each_consequence_has_a_setting_and_each_setting_of_topics_and_groups_has_one(
 
 #[test]
 fn a_restart_is_advised_exactly_where_the_controller_refuses_the_change() {
-    let rules = TableRules { settings: &Settings::default(), image: &Image::default() };
+    let defaults = Settings::default();
+    let image = Image::default();
+    let rules = TableRules::new(&defaults, &image);
     for row in properties(Scope::Broker).filter(|row| row.effect == Effect::Enforced) {
         for name in [row.name.to_owned(), format!("listener.name.a.{}", row.name)] {
             let change = Setting::find(&name, None).unwrap().change();
@@ -32,7 +34,9 @@ fn a_restart_is_advised_exactly_where_the_controller_refuses_the_change() {
                 Change::Brokers | Change::WholeCluster => Resource::cluster(),
                 _ => Resource::broker(BrokerId(1)),
             };
-            let set = [(name.clone(), row.default.unwrap_or("1").to_owned())].into();
+            let is_routes = row.name == millrace_model::mqtt_routes::ROUTES;
+            let value = if is_routes { "#:t" } else { row.default.unwrap_or("1") };
+            let set = [(name.clone(), value.to_owned())].into();
             let restarts = matches!(change, Change::Restart | Change::RestartOrListener);
             assert_eq!(rules.validate(&resource, &set).is_err(), restarts, "{name}");
         }

@@ -8,12 +8,14 @@ import { groupPage, groupsPage } from "./pages/groups.js";
 import { mirrorPage, mirrorsPage } from "./pages/mirrors.js";
 import { movesPage } from "./pages/moves.js";
 import { overviewPage } from "./pages/overview.js";
+import { policiesPage } from "./pages/policies.js";
 import { quorumPage } from "./pages/quorum.js";
 import { quotasPage } from "./pages/quotas.js";
 import { schemasPage, subjectPage } from "./pages/schemas.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
 import { transactionPage, transactionsPage } from "./pages/transactions.js";
+import { usagePage } from "./pages/usage.js";
 import { usersPage } from "./pages/users.js";
 
 /**
@@ -72,6 +74,8 @@ export const SECTIONS = [
     key: "c",
     page: configurationPage,
   },
+  { path: "policies", title: "Policies", icon: "lock", key: "p", page: policiesPage },
+  { path: "usage", title: "Usage", icon: "bars", key: "e", page: usagePage, detail: usagePage },
   { path: "quotas", title: "Quotas", icon: "gauge", key: "l", page: quotasPage },
   { path: "acls", title: "ACLs", icon: "shield", key: "a", page: aclsPage },
   { path: "users", title: "Users", icon: "user", key: "u", page: usersPage },

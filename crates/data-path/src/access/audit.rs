@@ -41,6 +41,8 @@ pub struct Requester {
     pub client_id: Option<Arc<str>>,
     /// The API and version of the request; `None` for a connection between nodes.
     pub api: Option<(ApiKey, i16)>,
+    /// Whether an MQTT gateway has proved that its routes grant the use of topics.
+    pub has_route_grant: bool,
 }
 
 /// An operation on a resource (Kafka class `Action`).

@@ -12,12 +12,13 @@ mod settings;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millrace_config::{ConfigError, Reasons, Settings};
 use millrace_host::Host;
-use millrace_metadata::{Acls, Image, Topic};
+use millrace_metadata::{Acls, Image, Rights, Topic, Verdict};
 pub use millrace_model::CLUSTER_RESOURCE as CLUSTER;
 use millrace_model::{BrokerId, ErrorCode, Incarnation, Operation, Principal, ResourceKind};
 use tokio::sync::watch;
@@ -107,6 +108,19 @@ impl Authorizer {
     /// Whether a principal is in `super.users`.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
         self.super_users.contains(principal)
+    }
+
+    /// Whether `principal` may use a topic only because all users may: the node has no authorizer, or the topic has
+    /// no ACL and `allow.everyone.if.no.acl.found` is set.
+    pub fn is_open_topic(&self, image: &Image, principal: &Principal, topic: &str) -> bool {
+        match self.decider {
+            None => true,
+            Some(Decider::Acls { allow_if_no_acl: true }) if !self.is_super_user(principal) => {
+                let rights = Rights::new(image.acls(), principal, Ipv4Addr::LOCALHOST.into());
+                rights.verdict(Operation::Describe, ResourceKind::Topic, topic) == Verdict::NoAcl
+            }
+            Some(_) => false,
+        }
     }
 
     /// Whether a policy service decides.

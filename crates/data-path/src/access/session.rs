@@ -2,21 +2,25 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_config::SecurityProtocol;
 use millrace_host::ConnectionHandle;
+use millrace_metadata::Image;
 use millrace_model::limits::MAX_PUSHED_TEXT_CHARS;
-use millrace_model::{Principal, Uuid};
+use millrace_model::{Principal, Secret, Uuid};
 use millrace_protocol::api::ApiKey;
+use millrace_protocol::{TaggedFields, route_proof};
 use millrace_quorum::Forwarded;
 use tokio::time::Instant;
 
 use crate::access::audit::Requester;
 use crate::access::authorize::Permits;
 use crate::telemetry::client_metrics::{Client, Software};
+use crate::telemetry::metrics::UserTraffic;
 
 /// The client of a request. It dereferences to its [`Session`].
 #[derive(Clone, Debug)]
@@ -50,6 +54,10 @@ pub struct Session {
     pub permits: Permits,
     /// The client's library, once an ApiVersions request has named it.
     pub software: OnceLock<Software>,
+    /// The counters of the user, once the connection has written or read records.
+    pub traffic: OnceLock<Arc<UserTraffic>>,
+    /// Whether the client is the MQTT gateway of a broker, and keeps its device to the routes (MQTT-12).
+    pub has_route_grant: AtomicBool,
 }
 
 /// What a listener is for; it decides which APIs are served there.
@@ -82,6 +90,8 @@ impl Session {
             connection: ConnectionHandle::default(),
             permits: Permits::default(),
             software: OnceLock::new(),
+            traffic: OnceLock::new(),
+            has_route_grant: AtomicBool::new(false),
         }
     }
 
@@ -91,6 +101,18 @@ impl Session {
         if !name.is_empty() {
             self.software.get_or_init(|| Software { name: cut(name), version: cut(version) });
         }
+    }
+
+    /// Gives the session the grant of the MQTT routes, if the tagged fields of a request have the proof for its user.
+    /// Returns false if they have a proof that this node cannot confirm.
+    pub fn accept_route_proof(&self, image: &Image, fields: &TaggedFields) -> bool {
+        let Some(shown) = route_proof::find(fields) else { return true };
+        let is_valid = image.cluster_secret().is_some_and(|secret| {
+            millrace_security::route_proof(secret.expose(), &self.principal)
+                == Secret::from(shown.to_vec())
+        });
+        self.has_route_grant.store(is_valid, Ordering::Relaxed);
+        is_valid
     }
 
     /// Lets the connection begin no request before `until`; those that have begun go on.
@@ -107,6 +129,7 @@ impl Session {
             protocol: self.protocol.name(),
             client_id: None,
             api: None,
+            has_route_grant: self.has_route_grant.load(Ordering::Relaxed),
         }
     }
 

@@ -38,6 +38,9 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     }
     context.caller.set_software(&request.client_software_name, &request.client_software_version);
     let image = context.node.image();
+    if !context.caller.accept_route_proof(&image, &request.unknown_tagged_fields) {
+        return refusal(ErrorCode::InvalidRequest, Vec::new());
+    }
     let apis = context.served_apis();
     let apis = apis.filter(|api| !api.key.is_extension());
     let apis = apis.filter(|api| context.node.client_metrics.advertises(api.key, &image));

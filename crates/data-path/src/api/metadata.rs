@@ -20,7 +20,7 @@
 //! A list of all topics has only those that the client may describe. A topic that it names and may
 //! not describe gets TOPIC_AUTHORIZATION_FAILED, whether it exists or not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -77,7 +77,7 @@ async fn describe(
     mut image: Arc<Image>,
 ) -> MetadataResponse {
     let grants = wanted.authorize(context, &image).await;
-    let mut not_creatable = BTreeSet::new();
+    let mut not_creatable = BTreeMap::new();
     if let Selection::Named(names) = wanted
         && request.allow_auto_topic_creation
     {
@@ -220,13 +220,13 @@ impl View<'_> {
         listed.collect()
     }
 
-    /// `grants` has the topics that the client may describe, and `not_creatable` the missing topics
-    /// that it may not create.
+    /// `grants` has the topics that the client may describe, and `not_creatable` the error of each
+    /// missing topic that it may not create.
     fn topics(
         &self,
         wanted: &Selection<'_>,
         grants: &Grants,
-        not_creatable: &BTreeSet<&str>,
+        not_creatable: &BTreeMap<&str, ErrorCode>,
     ) -> Vec<MetadataResponseTopic> {
         match wanted {
             Selection::All => {
@@ -234,16 +234,18 @@ impl View<'_> {
                 shown.map(|topic| self.topic(topic)).collect()
             }
             Selection::Named(names) => {
-                let is_allowed = |name| grants.allows(name) && !not_creatable.contains(name);
-                names.iter().map(|name| self.named(name, is_allowed(*name))).collect()
+                let refusal = |name| match grants.allows(name) {
+                    true => not_creatable.get(name).copied(),
+                    false => Some(ErrorCode::TopicAuthorizationFailed),
+                };
+                names.iter().map(|name| self.named(name, refusal(*name))).collect()
             }
             Selection::Ids(ids) => ids.iter().map(|id| self.identified(*id, grants)).collect(),
         }
     }
 
-    fn named(&self, name: &str, is_allowed: bool) -> MetadataResponseTopic {
-        if !is_allowed {
-            let error_code = ErrorCode::TopicAuthorizationFailed.code();
+    fn named(&self, name: &str, refusal: Option<ErrorCode>) -> MetadataResponseTopic {
+        if let Some(error_code) = refusal.map(ErrorCode::code) {
             let name = Some(name.into());
             return MetadataResponseTopic { error_code, name, ..Default::default() };
         }

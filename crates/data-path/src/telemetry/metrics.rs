@@ -12,6 +12,7 @@ mod page;
 mod partition_health;
 mod refusals;
 mod requests;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use millrace_protocol::api::ApiKey;
 use millrace_replication::{TopicTraffic, TrafficTotals};
 use tokio::time::Instant;
 
+use super::sizes::RecentSizes;
 use catalog::Metric;
 use commits::RecentCommits;
 use fencings::RecentFencings;
@@ -35,6 +37,8 @@ pub use page::{Labels, Page, to_text_format};
 pub use partition_health::PartitionHealth;
 pub use refusals::RefusalReason;
 use requests::RequestMetrics;
+pub use users::UserTraffic;
+use users::Users;
 
 /// The metrics of one node.
 #[derive(Default)]
@@ -65,6 +69,10 @@ pub struct Metrics {
     pub scrape_turn: Arc<tokio::sync::Mutex<()>>,
     /// The counters of groups at the last scrape.
     pub groups: Mutex<GroupTotals>,
+    /// What each user has written and read.
+    pub users: Users,
+    /// The sizes of topics at the last scrape.
+    pub sizes: RecentSizes,
 }
 
 impl Metrics {
@@ -169,7 +177,14 @@ impl Metrics {
     }
 
     /// A producer's batches were appended to one partition of `topic`.
-    pub fn batches_appended(&self, topic: &TopicTraffic, bytes: usize, records: i32) {
+    pub fn batches_appended(
+        &self,
+        by: &UserTraffic,
+        topic: &TopicTraffic,
+        bytes: usize,
+        records: i32,
+    ) {
+        by.written_bytes.fetch_add(bytes as u64, Relaxed);
         let records = u64::try_from(records).unwrap_or(0);
         self.produced_batches.fetch_add(1, Relaxed);
         self.produced_bytes.fetch_add(bytes as u64, Relaxed);
@@ -184,7 +199,8 @@ impl Metrics {
     }
 
     /// A consumer was given `bytes` of batches from a read of so many partitions.
-    pub fn batches_fetched(&self, partitions: usize, bytes: usize) {
+    pub fn batches_fetched(&self, by: &UserTraffic, partitions: usize, bytes: usize) {
+        by.read_bytes.fetch_add(bytes as u64, Relaxed);
         self.fetched_partitions.fetch_add(partitions as u64, Relaxed);
         self.fetched_bytes.fetch_add(bytes as u64, Relaxed);
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::OptionFuture;
 use millrace_host::{BoxStream, log_limited};
+use millrace_model::mqtt_routes::Placeholder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{timeout, timeout_at};
 
@@ -17,11 +18,13 @@ use super::client_ids::{Claim, Claimant};
 use super::device::{Device, Refusal, Subject};
 use super::gateway::Gateway;
 use super::greeting::Greeted;
+use super::identity::Identity;
 use super::inbox::{Inbox, Need};
 use super::job::until;
 use super::limits::{DRAIN_LIMIT, LAST_PACKET_PAUSE, LINGER, MAX_UNSENT_REPLY_BYTES, STALL};
 use super::outbox::Outbox;
 use super::reason::Reason;
+use super::routes::Routes;
 use super::stream::hang_up;
 use super::subscriber::Subscriber;
 use super::wire;
@@ -33,6 +36,7 @@ pub struct Connection {
     gateway: Arc<Gateway>,
     peer: SocketAddr,
     caller: Arc<Caller>,
+    identity: Arc<Identity>,
     client_id: Arc<str>,
     device: Device,
     inbox: Inbox,
@@ -49,20 +53,21 @@ pub struct Connection {
 impl Connection {
     /// Accepts a device, and takes its client id over.
     pub fn new(gateway: Arc<Gateway>, peer: SocketAddr, greeted: Greeted) -> Connection {
-        let Greeted { version, connect, caller, input } = greeted;
+        let Greeted { version, connect, caller, identity, input } = greeted;
         let caller = Arc::new(caller);
+        let identity = Arc::new(identity);
+        let routes = gateway.routes();
         let host = &gateway.logins.host;
         let assigned = connect.client_id.is_empty();
         let assigned = assigned.then(|| Arc::from(format!("auto-{:016x}", host.random.u64())));
         let client_id = assigned.clone().unwrap_or(connect.client_id);
         let (claim, turn) = gateway.client_ids.claim(Claimant {
-            key: (caller.principal.as_str().to_owned(), client_id.to_string()),
+            key: (owner_of_ids(&caller, &identity, &routes), client_id.to_string()),
             stamp: (host.clock.wall().get(), host.random.u64()),
             clean_start: connect.clean_start,
         });
         let turn = gateway.spawn(turn);
-        let mut device =
-            Device::new(version, gateway.routes.clone(), connect.keep_alive, gateway.now());
+        let mut device = Device::new(version, routes, connect.keep_alive, gateway.now());
         device.will = connect.will;
         device.reception = connect.reception;
         device.output = wire::accept(version, gateway.max_packet_bytes, assigned);
@@ -78,6 +83,7 @@ impl Connection {
             writing: Writing::new(
                 gateway.clone(),
                 caller.clone(),
+                identity.clone(),
                 client_id.clone(),
                 version,
                 turn,
@@ -90,6 +96,7 @@ impl Connection {
             gateway,
             peer,
             caller,
+            identity,
             client_id,
             device,
             claim,
@@ -170,6 +177,7 @@ impl Connection {
     }
 
     fn handle_packets(&mut self) -> Need {
+        self.device.routes = self.gateway.routes();
         loop {
             let need = self.inbox.deliver(&mut self.device, self.gateway.now());
             let changes = self.device.begin_changes();
@@ -180,6 +188,7 @@ impl Connection {
                 Box::new(Subscriber::new(
                     self.gateway.clone(),
                     self.caller.clone(),
+                    self.identity.clone(),
                     self.client_id.clone(),
                 ))
             });
@@ -288,6 +297,7 @@ impl Connection {
             self.device.refusals.push(Refusal { reason: Reason::TakenOver, subject });
         }
         let has_will = self.device.will.is_some();
+        self.device.routes = self.gateway.routes();
         self.device.publish_will(self.gateway.now());
         has_will
     }
@@ -339,5 +349,14 @@ impl Connection {
             self.gateway.audit(&refusal, &self.caller);
             self.gateway.note(refusal, self.peer, &self.client_id);
         }
+    }
+}
+
+/// Whose client ids a connection can take over. Devices that share a login must not disconnect each other if the routes
+/// tell them apart by their certificates.
+fn owner_of_ids(caller: &Caller, identity: &Identity, routes: &Routes) -> String {
+    match identity.name(Placeholder::CommonName).filter(|_| routes.uses(Placeholder::CommonName)) {
+        Some(name) => format!("{}\0{name}", caller.principal),
+        None => caller.principal.to_string(),
     }
 }

@@ -9,7 +9,7 @@ use millrace_client::{
 };
 use millrace_host::Mutex;
 use millrace_model::mqtt_topics::retained_topic_of;
-use millrace_model::{ErrorCode, Offset, TopicId, map_of};
+use millrace_model::{ErrorCode, Offset, TopicId};
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::report;
@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::limits::SUPPORT_LIFETIME;
 use super::publication::header;
-use super::routes::Routes;
 
 /// Stands for the partition of a copy whose original is not in the present topic, as after a restore.
 pub const NO_PARTITION: i32 = -1;
@@ -40,8 +39,8 @@ pub enum Support {
 
 /// Which topics have copies.
 pub struct Copies {
-    /// The topic with the copies, by the routed topic.
-    topics: BTreeMap<Arc<str>, Arc<str>>,
+    /// The routed topics that have no copies, because their own records are the retained messages.
+    scanned: Vec<Arc<str>>,
     /// The ids of a routed topic and of the topic with its copies, as a broker has last named them.
     ids: Mutex<BTreeMap<Arc<str>, (TopicId, TopicId)>>,
     /// The last answer of a broker, and when it came.
@@ -49,17 +48,15 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// All topics of `routes` have copies, but for those that are always `scanned`.
-    pub fn new(routes: &Routes, scanned: &[Arc<str>]) -> Copies {
-        let topics = routes.topics().filter(|topic| !scanned.contains(topic));
-        let topics =
-            topics.filter_map(|topic| Some((topic.clone(), retained_topic_of(topic)?.into())));
-        Copies { topics: map_of(topics), ids: Mutex::default(), support: Mutex::default() }
+    /// All topics have copies, but for those that are always `scanned`.
+    pub fn new(scanned: Vec<Arc<str>>) -> Copies {
+        Copies { scanned, ids: Mutex::default(), support: Mutex::default() }
     }
 
     /// The topic for the copies of the retained messages of `topic`, if it has one.
-    pub fn topic_of(&self, topic: &str) -> Option<&Arc<str>> {
-        self.topics.get(topic)
+    pub fn topic_of(&self, topic: &str) -> Option<Arc<str>> {
+        let is_scanned = self.scanned.iter().any(|scanned| **scanned == *topic);
+        retained_topic_of(topic).filter(|_| !is_scanned).map(Arc::from)
     }
 
     /// The topic for the copies of `topic`, and the id of `topic`; `None` if it cannot be created.
@@ -69,7 +66,7 @@ impl Copies {
         client: &ClusterClient,
         topic: &Arc<str>,
     ) -> Result<Option<(Arc<str>, TopicId)>, ClientError> {
-        let Some(copies) = self.topic_of(topic) else { return Ok(None) };
+        let Some(copies) = &self.topic_of(topic) else { return Ok(None) };
         let source_id = client.topic(topic).await?.id;
         let cached = client.cached_topic(copies).map(|cached| (source_id, cached.id));
         if cached.is_none() || cached != self.ids.lock().get(topic).copied() {

@@ -7,27 +7,59 @@ use std::time::Duration;
 
 use millrace_client::{ClientError, SendResult};
 use millrace_host::log_limited;
-use millrace_model::ErrorCode;
 use millrace_model::mqtt_topics::REJECTED;
+use millrace_model::{ErrorCode, Operation};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use super::copies::{Support, copy_of};
 use super::gateway::Gateway;
+use super::identity::Identity;
 use super::lane::{Outcome, Write, Writes};
 use super::limits::CREATION_PAUSES_MS;
 use super::rejected::Rejection;
+use super::rights::{Question, Right};
+use super::routes::{Basis, Routes};
 use super::wire::Version;
 use crate::logins::{Caller, LoginError};
 use crate::session::{Session, Writer};
 
 /// A producer, with the session that must stay in the pool for it.
-pub type HeldWriter = (Arc<Session>, Writer);
+pub struct HeldWriter {
+    _session: Arc<Session>,
+    writer: Writer,
+    /// Whether the producer has the grant of the routes, so that the gateway must check each message.
+    has_grant: bool,
+}
+
+/// What one trip of the courier writes with.
+struct Trip {
+    routes: Arc<Routes>,
+    /// The user's ordinary session.
+    login: Arc<Session>,
+    /// The session that writes.
+    session: Arc<Session>,
+    has_grant: bool,
+    held: Option<HeldWriter>,
+}
+
+impl Trip {
+    fn writer(&mut self) -> &Writer {
+        let Trip { login, session, has_grant, held, .. } = self;
+        let new = || HeldWriter {
+            _session: login.clone(),
+            writer: session.writer(),
+            has_grant: *has_grant,
+        };
+        &held.get_or_insert_with(new).writer
+    }
+}
 
 /// See the module.
 pub struct Courier {
     pub gateway: Arc<Gateway>,
     pub caller: Arc<Caller>,
+    pub identity: Arc<Identity>,
     pub client_id: Arc<str>,
     pub version: Version,
     /// Takes the outcome of each message, by its serial. The window bounds their number.
@@ -61,25 +93,31 @@ impl Courier {
     /// later. Returns their topic and their producer.
     pub async fn carry(
         self: Arc<Self>,
-        writes: Writes,
+        mut writes: Writes,
         mut held: Option<HeldWriter>,
     ) -> (Arc<str>, Option<HeldWriter>) {
         let topic = writes.topic.clone();
+        let routes = self.gateway.routes();
         match self.gateway.logins.session(&self.caller).await {
-            Ok(session) if *topic == *REJECTED => {
-                let rejections = writes.messages.into_iter().map(|write| {
-                    let topic = self.gateway.routes.target_of(&write.message.name).topic().cloned();
-                    Rejection::by_gateway(write, topic)
-                });
-                Box::pin(self.reject(&session, rejections.collect())).await;
+            Ok(login) if *topic == *REJECTED => {
+                Box::pin(self.reject_all(&routes, &login, writes.messages)).await;
             }
-            Ok(session) => {
-                let uncopied = self.write_all(&session, writes, &mut held).await;
-                if !uncopied.is_empty() {
-                    let (_, writer) =
-                        held.get_or_insert_with(|| (session.clone(), session.writer()));
-                    Box::pin(self.copy_all(&session, writer, &topic, uncopied)).await;
+            Ok(login) => {
+                let has_placeholders = routes.has_placeholders(&topic);
+                // A producer with messages in flight is kept, also if the routes have changed.
+                let has_grant = held.as_ref().map_or(has_placeholders, |held| held.has_grant);
+                if has_grant || has_placeholders {
+                    Box::pin(self.keep_permitted(&routes, &login, &topic, &mut writes.messages))
+                        .await;
                 }
+                let session = self.session_for(&login, has_grant);
+                let mut trip = Trip { routes, login, session, has_grant, held };
+                let uncopied = self.write_all(&mut trip, writes).await;
+                if !uncopied.is_empty() {
+                    let session = trip.session.clone();
+                    Box::pin(self.copy_all(&session, trip.writer(), &topic, uncopied)).await;
+                }
+                held = trip.held;
             }
             Err(error) => {
                 let outcome = match error {
@@ -92,26 +130,81 @@ impl Courier {
         (topic, held)
     }
 
+    fn session_for(&self, login: &Arc<Session>, has_grant: bool) -> Arc<Session> {
+        if has_grant {
+            login.with_route_grant(&*self.gateway.logins.brokers)
+        } else {
+            login.clone()
+        }
+    }
+
+    /// Refuses the messages that are neither the device's own, nor covered by its user's permission on `topic`.
+    async fn keep_permitted(
+        &self,
+        routes: &Routes,
+        login: &Arc<Session>,
+        topic: &Arc<str>,
+        messages: &mut Vec<Write>,
+    ) {
+        let Gateway { rights, logins, .. } = &*self.gateway;
+        let basis_of = |write: &Write| routes.basis(&write.message.name, topic, &self.identity);
+        for basis in [Basis::Login, Basis::Foreign] {
+            if !messages.iter().any(|write| basis_of(write) == basis) {
+                continue;
+            }
+            let now = self.gateway.now();
+            let asked =
+                Question { caller: &self.caller, topic, basis, operation: Operation::Write };
+            let verdict = rights.ask_once(logins, login, asked, &|known| known.allows(now)).await;
+            let outcome = match verdict.map(|verdict| verdict.right) {
+                Ok(Right::Granted) => continue,
+                Ok(Right::Denied) => Outcome::Forbidden,
+                Ok(Right::NoTopic) => Outcome::NoTopic,
+                Err(_) => Outcome::Failed,
+            };
+            for write in messages.extract_if(.., |write| basis_of(write) == basis) {
+                self.report(write.serial, outcome);
+            }
+        }
+    }
+
+    /// Stores messages without a route and oversized ones, if their device could have published them.
+    async fn reject_all(&self, routes: &Routes, login: &Arc<Session>, messages: Vec<Write>) {
+        let mut by_topic = BTreeMap::<Option<Arc<str>>, Vec<Write>>::new();
+        for write in messages {
+            let topic = routes.target_of(&write.message.name).topic().cloned();
+            by_topic.entry(topic).or_default().push(write);
+        }
+        for (topic, mut messages) in by_topic {
+            let guarded = topic.as_ref().filter(|topic| routes.has_placeholders(topic));
+            if let Some(topic) = guarded {
+                self.keep_permitted(routes, login, topic, &mut messages).await;
+            }
+            let rejections =
+                messages.into_iter().map(|write| Rejection::by_gateway(write, topic.clone()));
+            self.reject(&self.session_for(login, guarded.is_some()), rejections.collect()).await;
+        }
+    }
+
     /// Queues the messages, and returns those that need a copy.
     async fn write_all(
         &self,
-        session: &Arc<Session>,
+        trip: &mut Trip,
         Writes { topic, messages, is_alone }: Writes,
-        held: &mut Option<HeldWriter>,
     ) -> Vec<Uncopied> {
         let mut messages = messages.into_iter();
         let mut known = BTreeMap::new();
         let mut uncopied = Vec::new();
         for write in messages.by_ref() {
-            match self.destination(session, &topic, &write.message.name, &mut known).await {
+            match self.destination(trip, &topic, &write.message.name, &mut known).await {
                 Err(outcome) => self.report(write.serial, outcome),
                 Ok(destination) if is_alone => {
-                    uncopied.extend(Box::pin(self.write_alone(session, destination, write)).await);
+                    uncopied.extend(
+                        Box::pin(self.write_alone(&trip.session, destination, write)).await,
+                    );
                 }
                 Ok(destination) => {
-                    let (_, writer) =
-                        held.get_or_insert_with(|| (session.clone(), session.writer()));
-                    if !self.write(writer, destination, write, &mut uncopied).await {
+                    if !self.write(trip.writer(), destination, write, &mut uncopied).await {
                         break;
                     }
                 }
@@ -124,12 +217,13 @@ impl Courier {
     /// The route's topic, or the fallback topic if the former has been missing for some time.
     async fn destination(
         &self,
-        session: &Session,
+        Trip { routes, session, has_grant, .. }: &Trip,
         topic: &Arc<str>,
         name: &str,
         known: &mut BTreeMap<Arc<str>, Presence>,
     ) -> Result<Destination, Outcome> {
-        let fallback = std::iter::once_with(|| self.gateway.routes.fallback_of(name, topic));
+        let fallback =
+            std::iter::once_with(|| routes.fallback_of(name, topic).filter(|_| !has_grant));
         for candidate in std::iter::once(Some(topic)).chain(fallback) {
             let Some(candidate) = candidate else { break };
             let is_fallback = candidate != topic;

@@ -79,7 +79,8 @@ pub struct Device {
     changing_bytes: usize,
     /// The packet identifiers of the messages that the device has not acknowledged, oldest first.
     in_flight: VecDeque<u16>,
-    routes: Arc<Routes>,
+    /// The connection replaces them when they change.
+    pub routes: Arc<Routes>,
     keep_alive: Duration,
     heard_at: Instant,
     unreleased: BTreeMap<u16, Unreleased>,

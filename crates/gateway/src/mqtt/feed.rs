@@ -29,12 +29,15 @@ use super::place::ReadPosition;
 use super::publication::{Publication, name_of};
 use super::reason::Reason;
 use super::retained::{Erasures, Retained, Source};
+use super::routes::Routes;
 use super::survey::{ReadFailure, Survey};
 use crate::counters::count;
 
 /// See the module.
 pub struct Feed {
     gateway: Arc<Gateway>,
+    /// The routes at the feed's start. Later ones that differ for its topic get a new feed.
+    routes: Arc<Routes>,
     topic: Arc<str>,
     audience: Arc<Audience>,
     retained: Arc<Mutex<Retained>>,
@@ -63,15 +66,20 @@ struct Progress {
 
 impl Feed {
     /// The feed of a routed topic.
-    pub fn new(gateway: Arc<Gateway>, topic: Arc<str>) -> Feed {
+    pub fn new(
+        gateway: Arc<Gateway>,
+        routes: Arc<Routes>,
+        topic: Arc<str>,
+        audience: Arc<Audience>,
+    ) -> Feed {
         let hub = &gateway.hub;
-        let audience = hub.audiences[&topic].clone();
         let cache_memory = hub.retained_memory.share_of(&topic);
         let retained = Retained::new(topic.clone(), cache_memory, hub.page_memory.clone());
         let retained = Arc::new(Mutex::new(retained));
         let pauses = Allowance::new(BURST_PAUSE, BURST_PAUSE_ONE_IN, gateway.now());
         Feed {
             gateway,
+            routes,
             topic,
             audience,
             retained,
@@ -125,10 +133,21 @@ impl Feed {
 
     /// Reads until `lender` has left, or another login may be faster.
     async fn read_as(&mut self, lender: &Arc<Member>) -> Result<(), ReadFailure> {
-        let client =
-            self.gateway.logins.session(&lender.caller).await?.client.with_own_connections();
+        let logins = &self.gateway.logins;
+        let mut session = logins.session(&lender.caller).await?;
+        if self.routes.has_placeholders(&self.topic) {
+            session = session.with_route_grant(&*logins.brokers);
+        }
+        let client = session.client.with_own_connections();
+        drop(session);
         let mut consumer = new_consumer(&client, None);
-        let history = History { gateway: self.gateway.clone(), topic: self.topic.clone(), client };
+        let history = History {
+            gateway: self.gateway.clone(),
+            routes: self.routes.clone(),
+            topic: self.topic.clone(),
+            audience: self.audience.clone(),
+            client,
+        };
         let _scanning = self.gateway.spawn(history.clone().serve(self.retained.clone()));
         let _following = self.gateway.spawn(history.clone().follow_copies(self.retained.clone()));
         let outcome = Box::pin(self.read(lender, &history, &mut consumer)).await;

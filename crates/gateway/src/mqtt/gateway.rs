@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use millrace_edge::PortTls;
-use millrace_host::log_limited;
+use millrace_host::{Mutex, log_limited};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -21,6 +21,7 @@ use super::reason::Reason;
 use super::rejected::Pace;
 use super::rights::Rights;
 use super::routes::Routes;
+use super::routing::Routing;
 use super::websocket::Origins;
 use crate::counters::count;
 use crate::logins::{Caller, Logins};
@@ -36,7 +37,8 @@ pub struct Gateway {
     pub rights: Rights,
     pub copies: Copies,
     pub rejection_pace: Pace,
-    pub routes: Arc<Routes>,
+    /// Only `routing::install` replaces it.
+    pub routing: Mutex<Arc<Routing>>,
     pub max_packet_bytes: usize,
     pub client_ids: Arc<ClientIds>,
     pub budget: Budget,
@@ -48,6 +50,16 @@ impl Gateway {
     /// The monotonic time.
     pub fn now(&self) -> Instant {
         self.logins.host.clock.now()
+    }
+
+    /// The routes that are in force now, with their audiences.
+    pub fn routing(&self) -> Arc<Routing> {
+        self.routing.lock().clone()
+    }
+
+    /// The routes that are in force now.
+    pub fn routes(&self) -> Arc<Routes> {
+        self.routing.lock().routes.clone()
     }
 
     /// The largest record that subscribers get. Each message that a device may publish is below it.
@@ -85,6 +97,7 @@ impl Gateway {
             // These refuse no record.
             Reason::Silent
             | Reason::Outdated
+            | Reason::RoutesChanged
             | Reason::AboveDeviceLimit
             | Reason::TakenOver
             | Reason::TooManyFilters

@@ -9,6 +9,7 @@ use tokio::time::timeout_at;
 
 use super::device::{Refusal, Subject};
 use super::gateway::Gateway;
+use super::identity::Identity;
 use super::limits::{CONNECT_TIMEOUT, IDLE_READ_BYTES, MAX_CONNECT_BYTES};
 use super::reason::Reason;
 use super::stream::{hang_up, send};
@@ -21,6 +22,7 @@ pub struct Greeted {
     pub version: Version,
     pub connect: Connect,
     pub caller: Caller,
+    pub identity: Identity,
     /// What came behind the CONNECT.
     pub input: Vec<u8>,
 }
@@ -56,10 +58,11 @@ pub async fn greet(
         Err(reason) => (Version::V3, Err(reason)),
     };
     let reason = match connect {
-        Ok(mut connect) => match log_in(gateway, &mut connect, arrival).await {
+        Ok(mut connect) => match log_in(gateway, &mut connect, &arrival).await {
             Ok(caller) => {
                 input.drain(..extent.ok()?.bytes);
-                return Some((stream, Greeted { version, connect, caller, input }));
+                let identity = Identity::new(&caller.principal, arrival.subject.as_deref());
+                return Some((stream, Greeted { version, connect, caller, identity, input }));
             }
             // The logins count and log their own refusals.
             Err(LoginError::Refused) => Reason::BadLogin,
@@ -101,18 +104,20 @@ async fn read_connect(
 async fn log_in(
     gateway: &Gateway,
     connect: &mut Connect,
-    Arrival { peer, subject, is_proxied }: Arrival,
+    Arrival { peer, subject, is_proxied }: &Arrival,
 ) -> Result<Caller, LoginError> {
     // Tasmota and others send a default login, which an open listener has no use for.
     let password = connect.password.take().filter(|_| gateway.logins.are_required());
     let password = password.map(|bytes| String::from_utf8(bytes.into()));
     let password = password.transpose().map_err(|_| LoginError::Refused)?.map(Secret::from);
     let credential = match (connect.user.take().filter(|user| !user.is_empty()), password) {
-        (_, None) => subject.map_or(Credential::None, |subject| of_certificate(gateway, &subject)),
+        (_, None) => {
+            subject.as_ref().map_or(Credential::None, |subject| of_certificate(gateway, subject))
+        }
         (None, Some(token)) => Credential::Token(token),
         (Some(user), Some(password)) => Credential::Password { user: user.to_string(), password },
     };
-    let caller = gateway.logins.caller(credential, peer.ip(), is_proxied)?;
+    let caller = gateway.logins.caller(credential, peer.ip(), *is_proxied)?;
     gateway.logins.session(&caller).await?;
     Ok(caller)
 }

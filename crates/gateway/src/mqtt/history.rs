@@ -21,6 +21,7 @@ use millrace_protocol::batch::{
 };
 use tokio::time::{sleep, timeout};
 
+use super::audience::Audience;
 use super::audience::Reach;
 use super::copies::{self, as_original};
 use super::gateway::Gateway;
@@ -30,12 +31,15 @@ use super::limits::{
 };
 use super::publication::name_of;
 use super::retained::{Retained, Scan, Source, Tail};
+use super::routes::Routes;
 
 /// The log of one topic, as one login reads it.
 #[derive(Clone)]
 pub struct History {
     pub gateway: Arc<Gateway>,
+    pub routes: Arc<Routes>,
     pub topic: Arc<str>,
+    pub audience: Arc<Audience>,
     pub client: ClusterClient,
 }
 
@@ -79,7 +83,7 @@ impl History {
 
     /// Reads new copies for ever, whenever they are the source of the retained messages.
     pub async fn follow_copies(self, retained: Arc<Mutex<Retained>>) {
-        let Some(copies) = self.gateway.copies.topic_of(&self.topic) else { return };
+        let Some(copies) = &self.gateway.copies.topic_of(&self.topic) else { return };
         let changed = retained.lock().cleared.clone();
         loop {
             let source = retained.lock().source();
@@ -152,7 +156,7 @@ impl History {
         source_id: TopicId,
         retained: &Mutex<Retained>,
     ) -> Result<(), ClientError> {
-        let audience = &self.gateway.hub.audiences[&self.topic];
+        let audience = &self.audience;
         let mut records = self.records(run);
         while !records.is_done() && retained.lock().tail().is_some() {
             for _ in 0..SCAN_STEP {
@@ -233,7 +237,7 @@ impl History {
     async fn scan(&self, mut scan: Scan, retained: &Mutex<Retained>) -> Result<(), ClientError> {
         let copies =
             self.gateway.copies.topic_of(&self.topic).filter(|_| scan.source != Source::Log);
-        if let Some(copies) = copies {
+        if let Some(copies) = &copies {
             // The new pages must get each copy that is acknowledged by now.
             let end = self.end_of_copies(copies).await?.next;
             while retained.lock().tail().is_some_and(|tail| tail.next < end)
@@ -242,7 +246,7 @@ impl History {
                 sleep(MEMORY_PAUSE).await;
             }
         }
-        let log = copies.unwrap_or(&self.topic);
+        let log = copies.as_ref().unwrap_or(&self.topic);
         let mut consumer = new_consumer(&self.client, Some(StartPosition::Earliest));
         for (index, (next, _)) in &scan.left {
             consumer.assign(log, *index, StartPosition::At(*next)).await?;
@@ -303,8 +307,7 @@ impl History {
     /// The MQTT topic of a record, if its route leads here. Otherwise a writer of this topic could pose
     /// as one of another route.
     pub fn routed_name<'a>(&self, record: &'a ConsumerRecord) -> Option<&'a str> {
-        let is_routed =
-            |name: &&str| self.gateway.routes.target_of(name).topic() == Some(&self.topic);
+        let is_routed = |name: &&str| self.routes.target_of(name).topic() == Some(&self.topic);
         name_of(record).filter(is_routed)
     }
 

@@ -7,18 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use millrace_host::{Budget, Clock, Mutex, Reservation};
 use tokio::time::{Instant, sleep};
 
-use super::audience::{Audience, Member};
+use super::audience::Member;
 use super::limits::{MEMORY_PAUSE, SHORT_MAILBOX_AGE};
 use super::mailbox::Mailbox;
 use super::reason::Reason;
-use super::routes::Routes;
 use crate::counters::Counters;
 use crate::logins::{Caller, Logins};
 
 /// See the module.
 pub struct Hub {
-    /// One for each routed topic.
-    pub audiences: BTreeMap<Arc<str>, Arc<Audience>>,
     pub filter_memory: Arc<Budget>,
     /// The caches of retained messages.
     pub retained_memory: Arc<Budget>,
@@ -34,10 +31,9 @@ pub struct Hub {
 impl Hub {
     /// Filters and retained messages stay for long. Together they get less than half of the readers'
     /// memory, from which on it counts as short.
-    pub fn new(routes: &Routes, logins: &Logins) -> Hub {
+    pub fn new(logins: &Logins) -> Hub {
         let readers = &logins.room.readers;
         Hub {
-            audiences: routes.topics().map(|topic| (topic.clone(), Arc::default())).collect(),
             filter_memory: readers.part(readers.limit() / 8),
             retained_memory: readers.part(readers.limit() / 4),
             page_memory: readers.part(readers.limit() / 8),
@@ -75,6 +71,11 @@ impl Hub {
             make_room(&self.members.lock(), self.clock.now());
             sleep(MEMORY_PAUSE).await;
         }
+    }
+
+    /// Makes each subscriber look at the routes again.
+    pub fn wake_all(&self) {
+        self.members.lock().values().for_each(|member| member.mailbox.changed.notify_one());
     }
 
     /// Ends the members whose mailboxes have messages that must not be sent any more.

@@ -46,6 +46,8 @@ pub enum Reason {
     NoTopic,
     #[error("the subscriber has not yet received messages that may have been erased or deleted")]
     Outdated,
+    #[error("the routes of a subscription have changed, so the device must subscribe again")]
+    RoutesChanged,
     #[error("the route's topic is missing or fails, and the message has QoS 0")]
     TopicFails,
     #[error(
@@ -75,6 +77,7 @@ impl Reason {
             Reason::Silent => 0x8D,
             Reason::TakenOver => 0x8E,
             Reason::NoRoute | Reason::NoTopic => 0x90,
+            Reason::RoutesChanged => 0x98,
             Reason::TooManyUnreleased => 0x93,
             Reason::TopicAlias => 0x94,
             Reason::TooLarge | Reason::AboveDeviceLimit => 0x95,

@@ -1,4 +1,4 @@
-//! Whether a subscriber may read a topic. A feed reads with one subscriber's login, so the brokers are
+//! Whether a device may use a topic, where no request with its own login shows that. A feed reads with one subscriber's login, so the brokers are
 //! asked with the login of each other one. Connections with the same login share the answer.
 
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use millrace_protocol::messages::metadata_response::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::limits::{RETRY_PAUSE, RIGHT_LIFETIME};
+use super::routes::Basis;
 use crate::limits::LOGIN_PATIENCE;
 use crate::logins::{Caller, LoginError, Logins};
 use crate::session::Session;
@@ -23,6 +24,17 @@ pub enum Right {
     Denied,
     /// The user may describe the topic, which does not exist.
     NoTopic,
+}
+
+/// A topic, and the basis on which a subscriber reads it.
+pub type Access = (Arc<str>, Basis);
+
+/// Whether a caller may do something with a topic.
+pub struct Question<'a> {
+    pub caller: &'a Caller,
+    pub topic: &'a Arc<str>,
+    pub basis: Basis,
+    pub operation: Operation,
 }
 
 /// A right, and when the broker was asked.
@@ -39,7 +51,7 @@ pub struct Rights(Mutex<BTreeMap<usize, OfSession>>);
 struct OfSession {
     /// Keeps the address from being used again.
     session: Weak<Session>,
-    topics: BTreeMap<Arc<str>, Slot>,
+    topics: BTreeMap<(Arc<str>, Operation), Slot>,
 }
 
 /// It is locked while a broker is asked.
@@ -53,42 +65,71 @@ impl Verdict {
 }
 
 impl Rights {
-    /// A known verdict that `is_usable`, or else a new one. It tries until a broker answers.
+    /// A known verdict on reading that `is_usable`, or else a new one. It tries until a broker answers.
     pub async fn check(
         &self,
         logins: &Arc<Logins>,
         caller: &Caller,
-        topic: &Arc<str>,
-        is_usable: impl Fn(&Verdict) -> bool,
+        (topic, basis): &Access,
+        is_usable: impl Fn(&Verdict) -> bool + Sync,
     ) -> Verdict {
-        let clock = &logins.host.clock;
         loop {
             match logins.session(caller).await {
                 Ok(session) => {
-                    let mut known = self.slot(&session, topic).lock_owned().await;
-                    if let Some(verdict) = known.filter(&is_usable) {
+                    let asked =
+                        Question { caller, topic, basis: *basis, operation: Operation::Read };
+                    if let Ok(verdict) = self.ask_once(logins, &session, asked, &is_usable).await {
                         return verdict;
-                    }
-                    let asked_at = clock.now();
-                    if let Ok(right) = Box::pin(ask_nearest(&session.client, topic)).await {
-                        return *known.insert(Verdict { right, asked_at });
                     }
                 }
                 Err(LoginError::Busy | LoginError::Unavailable(_)) => {}
-                Err(_) => return Verdict { right: Right::Denied, asked_at: clock.now() },
+                Err(_) => {
+                    return Verdict { right: Right::Denied, asked_at: logins.host.clock.now() };
+                }
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn slot(&self, session: &Arc<Session>, topic: &Arc<str>) -> Slot {
+    /// A known verdict that `is_usable`, or else the answer of a broker. `session` is the caller's ordinary one.
+    pub async fn ask_once(
+        &self,
+        logins: &Logins,
+        session: &Arc<Session>,
+        Question { caller, topic, basis, operation }: Question<'_>,
+        is_usable: &(dyn Fn(&Verdict) -> bool + Sync),
+    ) -> Result<Verdict, ClientError> {
+        let clock = &logins.host.clock;
+        let session = match basis {
+            Basis::Foreign if logins.brokers.is_open_topic(&caller.principal, topic) => {
+                return Ok(Verdict { right: Right::Denied, asked_at: clock.now() });
+            }
+            Basis::Foreign | Basis::Login => session.clone(),
+            Basis::Own => session.with_route_grant(&*logins.brokers),
+        };
+        let mut known = self.slot(&session, topic, operation).lock_owned().await;
+        if let Some(verdict) = known.filter(is_usable) {
+            return Ok(verdict);
+        }
+        let asked_at = clock.now();
+        let right = Box::pin(ask_nearest(&session.client, topic, operation)).await?;
+        Ok(*known.insert(Verdict { right, asked_at }))
+    }
+
+    fn slot(&self, session: &Arc<Session>, topic: &Arc<str>, operation: Operation) -> Slot {
         let mut sessions = self.0.lock();
         let address = Arc::as_ptr(session).addr();
         if !sessions.contains_key(&address) {
             sessions.retain(|_, known| known.session.strong_count() > 0);
         }
         let new = || OfSession { session: Arc::downgrade(session), topics: BTreeMap::new() };
-        sessions.entry(address).or_insert_with(new).topics.entry(topic.clone()).or_default().clone()
+        sessions
+            .entry(address)
+            .or_insert_with(new)
+            .topics
+            .entry((topic.clone(), operation))
+            .or_default()
+            .clone()
     }
 }
 
@@ -107,14 +148,18 @@ pub async fn ask_about(
 }
 
 /// Asks the gateway's own broker first, so that another broker which hangs delays no message.
-async fn ask_nearest(client: &ClusterClient, topic: &str) -> Result<Right, ClientError> {
+async fn ask_nearest(
+    client: &ClusterClient,
+    topic: &str,
+    operation: Operation,
+) -> Result<Right, ClientError> {
     let asking = async {
         let connection = client.connect(&client.bootstrap()[0]).await?;
         connection.call(&question(topic), client.request_timeout()).await
     };
     match timeout(LOGIN_PATIENCE, asking).await {
-        Ok(Ok(answer)) => right_in(&answer, Operation::Read),
-        _ => ask(client, topic).await,
+        Ok(Ok(answer)) => right_in(&answer, operation),
+        _ => ask_about(client, topic, operation).await,
     }
 }
 

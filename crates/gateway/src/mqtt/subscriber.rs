@@ -14,6 +14,7 @@ use super::allowance::Allowance;
 use super::audience::Member;
 use super::device::{Device, Refusal, Subject};
 use super::gateway::Gateway;
+use super::identity::Identity;
 use super::job::{Job, until};
 use super::limits::{
     FILTER_OVERHEAD_BYTES, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES, RETRY_PAUSE,
@@ -22,7 +23,9 @@ use super::limits::{
 use super::mailbox::Next;
 use super::publication::Publication;
 use super::reason::Reason;
-use super::rights::{Right, Verdict};
+use super::rights::{Access, Right, Verdict};
+use super::routes::Basis;
+use super::routing::Routing;
 use super::wire::{Change, Reply, Subscription};
 use crate::logins::Caller;
 
@@ -30,11 +33,16 @@ use crate::logins::Caller;
 pub struct Subscriber {
     pub member: Arc<Member>,
     gateway: Arc<Gateway>,
+    identity: Arc<Identity>,
+    /// The routes under which the filters were joined, or later ones that serve them alike.
+    routing: Arc<Routing>,
+    /// The highest basis of any subscription so far, by topic. The mailbox may still hold its messages.
+    bases: BTreeMap<Arc<str>, Basis>,
     filters: BTreeSet<Arc<str>>,
     filter_bytes: usize,
     /// Covers the filters beyond [`OWN_FILTER_BYTES`].
     memory: Reservation,
-    verdicts: BTreeMap<Arc<str>, Verdict>,
+    verdicts: BTreeMap<Access, Verdict>,
     /// How long the packets behind a SUBSCRIBE may wait for feeds.
     patience: Allowance,
     /// No message is sent while it runs.
@@ -48,7 +56,7 @@ pub enum Event {
     /// The rights for a run of SUBSCRIBEs are known.
     Checked {
         packets: Vec<Wishes>,
-        verdicts: Vec<(Arc<str>, Verdict)>,
+        verdicts: Vec<(Access, Verdict)>,
     },
     /// The feeds have started the subscriptions.
     Admitted(Vec<Reply>),
@@ -57,7 +65,7 @@ pub enum Event {
     /// The feeds have started the overdue subscriptions.
     Started(Vec<Reply>),
     /// The right to the next message is known.
-    Renewed(Arc<str>, Verdict),
+    Renewed(Access, Verdict),
     Failed,
 }
 
@@ -73,12 +81,20 @@ pub struct Wish {
 
 impl Subscriber {
     /// A subscriber without subscriptions.
-    pub fn new(gateway: Arc<Gateway>, caller: Arc<Caller>, client_id: Arc<str>) -> Subscriber {
+    pub fn new(
+        gateway: Arc<Gateway>,
+        caller: Arc<Caller>,
+        identity: Arc<Identity>,
+        client_id: Arc<str>,
+    ) -> Subscriber {
         let share = gateway.hub.filter_memory.share_of(caller.principal.as_str());
         Subscriber {
             member: gateway.hub.enter(caller, client_id),
             patience: Allowance::new(SUBSCRIBE_PATIENCE, 1, gateway.now()),
+            routing: gateway.routing(),
             gateway,
+            identity,
+            bases: BTreeMap::new(),
             filters: BTreeSet::new(),
             filter_bytes: 0,
             memory: Reservation::empty(&share),
@@ -90,6 +106,7 @@ impl Subscriber {
 
     /// Carries out the result of [`Device::begin_changes`]. The SUBSCRIBEs share their requests to brokers.
     pub fn change(&mut self, changes: Vec<Change>, device: &mut Device) {
+        self.follow_routes(device);
         let mut packets = Vec::new();
         for change in changes {
             match change {
@@ -107,17 +124,22 @@ impl Subscriber {
                 }
             }
         }
-        self.start(check(self.gateway.clone(), self.member.clone(), packets));
+        let wishes = packets.iter().flat_map(|(_, wishes): &Wishes| wishes).flatten();
+        let accesses = wishes.flat_map(|wish| self.accesses(&wish.subscription.filter)).collect();
+        self.start(check(self.gateway.clone(), self.member.clone(), packets, accesses));
     }
 
     /// Moves messages to the device's output. If the last one is large, only its head is there, and
     /// the caller must send the tail of the result next.
     pub fn fill(&mut self, device: &mut Device) -> Option<Arc<Publication>> {
         self.member.mailbox.note_sent();
+        self.follow_routes(device);
         while self.job.is_none() && device.is_open() && device.output.len() < OUTPUT_BYTES {
             let now = self.gateway.now();
             let next = self.member.mailbox.peek(now)?;
-            match self.verdicts.get(&next.topic) {
+            let basis = self.bases.get(&next.topic).copied().unwrap_or(Basis::Foreign);
+            let access = (next.topic.clone(), basis);
+            match self.verdicts.get(&access) {
                 Some(verdict) if verdict.allows(next.came_at) => {
                     if next.is_acknowledged && !device.can_receive() {
                         break;
@@ -130,7 +152,7 @@ impl Subscriber {
                 Some(verdict) if is_deleted(verdict, &next) => {
                     drop(self.member.mailbox.pop(&next, now))
                 }
-                _ => self.start(renew(self.gateway.clone(), self.member.clone(), next)),
+                _ => self.start(renew(self.gateway.clone(), self.member.clone(), access, next)),
             }
         }
         None
@@ -173,7 +195,7 @@ impl Subscriber {
                 });
                 let replies = answers.collect();
                 let deadline = self.patience.begin(self.gateway.now());
-                self.start(admission(self.gateway.clone(), deadline, tickets, replies));
+                self.start(admission(self.routing.clone(), deadline, tickets, replies));
             }
             Event::Admitted(replies) => {
                 self.patience.end(self.gateway.now());
@@ -182,18 +204,41 @@ impl Subscriber {
             Event::Overdue(tickets, replies) => {
                 self.patience.end(self.gateway.now());
                 self.overdue =
-                    Some(self.gateway.spawn(late_start(self.gateway.clone(), tickets, replies)));
+                    Some(self.gateway.spawn(late_start(self.routing.clone(), tickets, replies)));
                 device.pass_change();
             }
             Event::Started(replies) => device.finish_changes(replies),
             Event::Renewed(_, Verdict { right: Right::Denied, .. }) => {
                 device.refuse(Reason::NotAuthorized)
             }
-            Event::Renewed(topic, verdict) => {
-                self.verdicts.insert(topic, verdict);
+            Event::Renewed(access, verdict) => {
+                self.verdicts.insert(access, verdict);
             }
             Event::Failed => device.refuse(Reason::Unavailable),
         }
+    }
+
+    /// Takes over new routes. If they concern a subscription, the device must connect and subscribe again (MQTT-15).
+    fn follow_routes(&mut self, device: &mut Device) {
+        let present = self.gateway.routing();
+        if self.job.is_some() || Arc::ptr_eq(&present, &self.routing) {
+            return;
+        }
+        if self.filters.iter().all(|filter| present.serves_like(&self.routing, filter)) {
+            self.routing = present;
+        } else if device.is_open() {
+            device.refuse(Reason::RoutesChanged);
+        }
+    }
+
+    /// The topics that a filter reaches, each with the basis that it needs.
+    fn accesses(&self, filter: &str) -> Vec<Access> {
+        let routes = &self.routing.routes;
+        let access = |topic: Arc<str>| {
+            let basis = routes.basis(filter, &topic, &self.identity);
+            (topic, basis)
+        };
+        routes.topics_under(filter).into_iter().map(access).collect()
     }
 
     fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) {
@@ -224,7 +269,7 @@ impl Subscriber {
     }
 
     fn cost(&self, filter: &str) -> usize {
-        filter.len() + FILTER_OVERHEAD_BYTES * self.gateway.routes.topics_under(filter).len().max(1)
+        filter.len() + FILTER_OVERHEAD_BYTES * self.routing.routes.topics_under(filter).len().max(1)
     }
 
     /// Joins the topics that the user may read. Returns whether QoS 1 is granted.
@@ -235,9 +280,9 @@ impl Subscriber {
         device: &mut Device,
     ) -> Result<bool, Reason> {
         let Subscription { filter, options, retained } = wish.subscription;
-        let mut topics = self.gateway.routes.topics_under(&filter);
+        let mut topics = self.accesses(&filter);
         let is_routed = !topics.is_empty();
-        topics.retain(|topic| self.verdicts[topic].right != Right::Denied);
+        topics.retain(|access| self.verdicts[access].right != Right::Denied);
         if is_routed && topics.is_empty() {
             self.remove(&filter);
             refuse(device, filter, Reason::NotAuthorized);
@@ -248,8 +293,10 @@ impl Subscriber {
             RetainHandling::SendAtSubscribeIfNotExist => wish.is_new,
             RetainHandling::DoNotSend => false,
         };
-        for topic in topics {
-            let audience = &self.gateway.hub.audiences[&topic];
+        for (topic, basis) in topics {
+            let highest = self.bases.entry(topic.clone()).or_insert(basis);
+            *highest = basis.max(*highest);
+            let audience = self.routing.audience(&topic);
             tickets.insert(
                 topic,
                 audience.join(&self.member, &filter, options, wants_retained, wish.asked_at),
@@ -263,8 +310,8 @@ impl Subscriber {
         if !self.filters.remove(filter) {
             return false;
         }
-        for topic in self.gateway.routes.topics_under(filter) {
-            self.gateway.hub.audiences[&topic].leave(self.member.number, filter);
+        for topic in self.routing.routes.topics_under(filter) {
+            self.routing.audience(&topic).leave(self.member.number, filter);
             self.member.mailbox.remove_series(filter, &topic);
         }
         self.filter_bytes -= self.cost(filter);
@@ -292,31 +339,32 @@ fn is_deleted(verdict: &Verdict, next: &Next) -> bool {
 }
 
 /// Asks anew for the rights to all topics that the filters reach.
-async fn check(gateway: Arc<Gateway>, member: Arc<Member>, packets: Vec<Wishes>) -> Event {
+async fn check(
+    gateway: Arc<Gateway>,
+    member: Arc<Member>,
+    packets: Vec<Wishes>,
+    accesses: BTreeSet<Access>,
+) -> Event {
     let began = gateway.now();
-    let mut topics = BTreeSet::new();
-    for wish in packets.iter().flat_map(|(_, wishes)| wishes).flatten() {
-        topics.extend(gateway.routes.topics_under(&wish.subscription.filter));
-    }
     let mut verdicts = Vec::new();
-    for topic in topics {
+    for access in accesses {
         let is_new = |verdict: &Verdict| verdict.asked_at >= began;
-        let verdict = gateway.rights.check(&gateway.logins, &member.caller, &topic, is_new).await;
-        verdicts.push((topic, verdict));
+        let verdict = gateway.rights.check(&gateway.logins, &member.caller, &access, is_new).await;
+        verdicts.push((access, verdict));
     }
     Event::Checked { packets, verdicts }
 }
 
 /// Waits for the feeds until `deadline`. A subscription that has no start is never granted.
 async fn admission(
-    gateway: Arc<Gateway>,
+    routing: Arc<Routing>,
     deadline: Instant,
     tickets: BTreeMap<Arc<str>, u64>,
     replies: Vec<Reply>,
 ) -> Event {
     let mut overdue = BTreeMap::new();
     for (topic, ticket) in tickets {
-        let audience = &gateway.hub.audiences[&topic];
+        let audience = routing.audience(&topic);
         if timeout_at(deadline, audience.until_admitted(ticket)).await.is_err()
             && timeout_at(deadline, audience.hurry(ticket)).await.is_err()
         {
@@ -330,23 +378,22 @@ async fn admission(
 
 /// Returns `replies` when the feeds have started all tickets, however long that takes.
 async fn late_start(
-    gateway: Arc<Gateway>,
+    routing: Arc<Routing>,
     tickets: BTreeMap<Arc<str>, u64>,
     replies: Vec<Reply>,
 ) -> Vec<Reply> {
     for (topic, ticket) in tickets {
-        gateway.hub.audiences[&topic].hurry(ticket).await;
+        routing.audience(&topic).hurry(ticket).await;
     }
     replies
 }
 
-async fn renew(gateway: Arc<Gateway>, member: Arc<Member>, next: Next) -> Event {
+async fn renew(gateway: Arc<Gateway>, member: Arc<Member>, access: Access, next: Next) -> Event {
     let began = gateway.now();
     let is_usable = |verdict: &Verdict| verdict.allows(next.came_at) || verdict.asked_at >= began;
-    let verdict =
-        gateway.rights.check(&gateway.logins, &member.caller, &next.topic, is_usable).await;
+    let verdict = gateway.rights.check(&gateway.logins, &member.caller, &access, is_usable).await;
     if verdict.right == Right::NoTopic {
         sleep(RETRY_PAUSE).await;
     }
-    Event::Renewed(next.topic, verdict)
+    Event::Renewed(access, verdict)
 }

@@ -13,6 +13,7 @@ use super::client_ids::{Turn, Unfinished};
 use super::courier::{Courier, HeldWriter};
 use super::device::Device;
 use super::gateway::Gateway;
+use super::identity::Identity;
 use super::job::{Job, until};
 use super::lane::Outcome;
 use super::reason::Reason;
@@ -39,6 +40,7 @@ impl Writing {
     pub fn new(
         gateway: Arc<Gateway>,
         caller: Arc<Caller>,
+        identity: Arc<Identity>,
         client_id: Arc<str>,
         version: Version,
         turn: Job<Turn>,
@@ -46,7 +48,14 @@ impl Writing {
     ) -> Writing {
         let (sender, outcomes) = unbounded_channel();
         Writing {
-            courier: Arc::new(Courier { gateway, caller, client_id, version, outcomes: sender }),
+            courier: Arc::new(Courier {
+                gateway,
+                caller,
+                identity,
+                client_id,
+                version,
+                outcomes: sender,
+            }),
             turn: Some(turn),
             barred,
             trips: FuturesUnordered::new(),

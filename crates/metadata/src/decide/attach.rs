@@ -3,13 +3,15 @@
 use millrace_model::{ErrorCode, LeaderEpoch, PartitionId, StoreClaim, StoreOwner, Tier};
 
 use super::configs::AnyConfig;
-use super::create_topics::{MAX_PARTITIONS_AT_ONCE, NewTopic, TopicDefaults, too_many_partitions};
+use super::create_topics::{
+    Checks, MAX_PARTITIONS_AT_ONCE, NewTopic, TopicDefaults, too_many_partitions,
+};
 use super::tiers::check_home;
 use super::{Draft, OwnerChange, Refusal, refuse};
 use crate::image::tier_prefix;
 use crate::record::{Record, TierRecord};
 
-/// A topic whose tier is in the store already. The broker has checked its settings.
+/// A topic whose tier is in the store already. The broker has checked its settings and its policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredTopic {
     /// The folder of the store in which the tier lies.
@@ -88,7 +90,8 @@ impl Draft {
         let defaults = TopicDefaults { partitions: 1, replication_factor: 1 };
         let epoch = Some(stored.leader_epoch);
         let mut random = numbers_from(stored.seed);
-        let created = self.create_topic(&AnyConfig, &new, defaults, None, epoch, &mut random)?;
+        let checks = Checks { settings: &AnyConfig, policies: None };
+        let created = self.create_topic(&checks, &new, defaults, None, epoch, &mut random)?;
         if self.image.is_removed_tier(&tier_prefix(&created.name, tier)) {
             return refuse(ErrorCode::InvalidRequest, "The tier is being deleted.");
         }

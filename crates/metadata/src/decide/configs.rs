@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::internal_topics;
+use super::policies::{Exemptions, PolicyChecks};
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
 use crate::feature::{self, RELEASE_0_6};
@@ -46,6 +47,24 @@ pub trait ConfigRules {
     /// # Errors
     /// Mostly INVALID_CONFIG, with the reason.
     fn validate(&self, resource: &Resource, settings: &Settings) -> Result<(), Refusal>;
+
+    /// The canonical form of a value of a topic setting.
+    ///
+    /// # Errors
+    /// Why there is no such setting, or why the value is invalid.
+    fn topic_value(&self, _name: &str, value: &str) -> Result<String, String> {
+        Ok(value.trim().to_owned())
+    }
+
+    /// The distinct values that the brokers of `image` have for a topic that lacks this setting.
+    fn inherited_values(&self, image: &Image, name: &str) -> Vec<String> {
+        Vec::from_iter(image.config(&Resource::cluster(), name).map(str::to_owned))
+    }
+
+    /// The parts of topic policies that the sender of the request need not obey.
+    fn exemptions(&self) -> Exemptions {
+        Exemptions::default()
+    }
 }
 
 /// Rules that allow everything: for settings that were checked before, and for tests.
@@ -146,10 +165,14 @@ fn change_all<Asked>(
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
     let mut draft = Draft::of(image);
     let mut results = Vec::new();
+    let mut policies = PolicyChecks::new(rules, image);
     for (resource, asked) in changes {
         let result = values(resource.kind, draft.settings(resource), asked)
             .and_then(|values| draft.settings_changed(rules, resource, values))
             .and_then(|records| check_exists(image, resource).map(|()| records))
+            .and_then(|records| {
+                policies.check_change(&draft.image, resource, &records).map(|()| records)
+            })
             .map(|records| draft.extend(records))
             .map(|()| draft.follow_tier_settings(resource));
         results.push((resource.clone(), result));

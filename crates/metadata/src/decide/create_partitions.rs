@@ -3,10 +3,9 @@
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::create_topics::{MAX_PARTITIONS_AT_ONCE, too_many_partitions};
-use super::internal_topics;
 use super::place::{Random, place};
 use super::size_limits::check_new_partitions;
-use super::{Decision, Draft, Refusal, refuse};
+use super::{Decision, Draft, Refusal, internal_topics, policies, refuse};
 use crate::image::{Image, Topic};
 
 /// How many partitions a topic is to have.
@@ -24,7 +23,7 @@ pub struct MorePartitions {
 ///
 /// Codes: UNKNOWN_TOPIC_OR_PARTITION, INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT,
 /// INVALID_REPLICATION_FACTOR, POLICY_VIOLATION when one topic wants too many at once or
-/// exceeds a limit of the cluster.
+/// exceeds a limit of the cluster or of a topic policy.
 pub fn create_partitions(
     image: &Image,
     topics: &[MorePartitions],
@@ -63,6 +62,8 @@ impl Draft {
             }
         };
         check_new_partitions(&self.image, &assignments)?;
+        let present = topic.partitions as usize;
+        policies::check_new_partitions(&self.image, &asked.topic, present, additional, factor)?;
         self.add_partitions(topic.id, topic.partitions, &assignments);
         Ok(())
     }

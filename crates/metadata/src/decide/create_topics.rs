@@ -7,6 +7,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, TopicId, Top
 use super::configs::{ConfigRules, NewTopicRules};
 use super::internal_topics;
 use super::place::{Random, place};
+use super::policies::PolicyChecks;
 use super::size_limits::check_new_partitions;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
@@ -59,11 +60,18 @@ pub struct CreatedTopic {
     pub replication_factor: i16,
 }
 
+/// What a new topic must pass.
+pub(super) struct Checks<'a> {
+    pub settings: &'a dyn ConfigRules,
+    pub policies: Option<&'a PolicyChecks<'a>>,
+}
+
 /// Creates topics; each has its own answer, in order. With `validate_only` nothing is created.
 ///
 /// Codes: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_CONFIG, INVALID_REQUEST,
 /// INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_PARTITIONS, and POLICY_VIOLATION
-/// for all when the request wants too many partitions, or for a topic that exceeds a limit of the cluster.
+/// for all when the request wants too many partitions, or for a topic that exceeds a limit of the cluster
+/// or breaks a topic policy.
 pub fn create_topics(
     image: &Image,
     rules: &dyn ConfigRules,
@@ -77,11 +85,12 @@ pub fn create_topics(
         return Decision::unchanged(vec![Err(too_many_partitions()); topics.len()]);
     }
     let mut draft = Draft::of(image);
-    let rules = NewTopicRules::new(rules);
+    let policies = PolicyChecks::new(rules, image);
+    let checks = Checks { settings: &NewTopicRules::new(rules), policies: Some(&policies) };
     let is_large = topics.len() >= TOPICS_WITH_NEIGHBOURING_IDS;
     let neighbour = is_large.then(|| Uuid::from_random(|| random_bits(random)));
     let results = topics.iter().map(|topic| {
-        let created = draft.create_topic(&rules, topic, defaults, neighbour, None, random)?;
+        let created = draft.create_topic(&checks, topic, defaults, neighbour, None, random)?;
         draft.follow_tier_settings(&Resource::topic(&created.name));
         Ok(created)
     });
@@ -105,7 +114,7 @@ impl Draft {
     /// Adds no record unless it succeeds. The topic has no tier yet.
     pub(super) fn create_topic(
         &mut self,
-        rules: &dyn ConfigRules,
+        checks: &Checks<'_>,
         topic: &NewTopic,
         defaults: TopicDefaults,
         neighbour: Option<Uuid>,
@@ -117,17 +126,21 @@ impl Draft {
         let id = self.fresh_topic_id(neighbour, random);
         // Kafka reports an invalid setting before an invalid assignment.
         let settings = internal_topics::initial_settings(&topic.name, &topic.configs);
-        let settings = self.settings_changed(rules, &Resource::topic(&name), settings)?;
+        let settings = self.settings_changed(checks.settings, &Resource::topic(&name), settings)?;
         let assignments = self.assignments(topic, defaults, random)?;
         super::registry::check_new_topic(topic, assignments.len())?;
         // Groups and transactions must work in a full cluster too.
         if !internal_topics::is_internal(&topic.name) {
             check_new_partitions(&self.image, &assignments)?;
         }
+        let factor = assignments.first().map_or(0, Vec::len);
+        if let Some(policies) = checks.policies {
+            let partitions = assignments.len();
+            policies.check_new_topic(&self.image, &topic.name, partitions, factor, &settings)?;
+        }
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         self.extend(settings);
         self.add_partitions_in(id, 0, &assignments, first_epoch);
-        let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })
     }

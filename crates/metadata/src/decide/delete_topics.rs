@@ -3,15 +3,14 @@
 use millrace_model::mqtt_topics::{retained_topic_of, source_of_retained};
 use millrace_model::{ErrorCode, TopicId};
 
-use super::internal_topics;
-use super::{Decision, Draft, Refusal, refuse};
+use super::{Decision, Draft, Refusal, internal_topics, policies, refuse};
 use crate::image::Image;
 use crate::record::Record;
 
 /// Deletes topics with their partitions and configurations; each has its own answer, in order.
 /// The copies of a topic's retained MQTT messages are deleted with it.
 ///
-/// Codes: UNKNOWN_TOPIC_ID, and INVALID_TOPIC_EXCEPTION for an internal topic.
+/// Codes: UNKNOWN_TOPIC_ID, INVALID_TOPIC_EXCEPTION for an internal topic, and POLICY_VIOLATION for a protected one.
 pub fn delete_topics(image: &Image, topics: &[TopicId]) -> Decision<Vec<Result<(), Refusal>>> {
     let mut draft = Draft::of(image);
     let results = topics.iter().map(|id| {
@@ -24,6 +23,7 @@ pub fn delete_topics(image: &Image, topics: &[TopicId]) -> Decision<Vec<Result<(
         };
         internal_topics::check_deletion(topic.name.as_str())?;
         draft.image.check_not_registry(topic.name.as_str(), "be deleted")?;
+        policies::check_deletion(image, topic.name.as_str())?;
         let copies = retained_topic_of(topic.name.as_str());
         let copies = copies.and_then(|name| Some(draft.image.topic_named(&name)?.id));
         for id in std::iter::once(*id).chain(copies) {

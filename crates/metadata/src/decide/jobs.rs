@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, ErrorCode, PartitionId, Timestamp, Uuid};
 use millrace_placement::Move;
 
 use super::change::Election;
-use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
+use super::{Decision, Draft, Refusal, all_or_nothing, policies, refuse};
 use crate::balancer_rules::interruption;
 use crate::broker::{Broker, Share};
 use crate::feature::{RELEASE_0_6, names};
@@ -64,7 +64,7 @@ impl JobStep {
 /// job replaces one of the balancer, and takes over the moves that are in flight.
 ///
 /// Refusals: UNSUPPORTED_VERSION before the upgrade is finalized; REASSIGNMENT_IN_PROGRESS; INVALID_REPLICA_ASSIGNMENT
-/// for a move that is invalid, or whose partition has changed since the plan.
+/// for a move that is invalid, or whose partition has changed since the plan; POLICY_VIOLATION for too few replicas.
 pub fn start_job(image: &Image, new: &NewJob, now: Timestamp) -> Decision<Result<Uuid, Refusal>> {
     all_or_nothing(image, |draft| {
         check_finalized(image)?;
@@ -236,6 +236,9 @@ impl Draft {
                 let why = format!("{name} has changed since the plan was made; make a new plan.");
                 return refuse(ErrorCode::InvalidReplicaAssignment, why);
             }
+            let topic = self.image.topic(planned.partition.topic).expect("a partition has a topic");
+            let name = topic.name.as_str();
+            policies::check_replicas(&self.image, name, planned.from.len(), planned.to.len())?;
         }
         Ok(())
     }

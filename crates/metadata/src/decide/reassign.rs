@@ -5,7 +5,7 @@ use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId};
 
 use super::place::check_uncordoned;
 use super::size_limits::check_new_replicas;
-use super::{Change, Decision, Draft, Refusal, refuse};
+use super::{Change, Decision, Draft, Refusal, policies, refuse};
 use crate::broker::Share;
 use crate::image::Image;
 
@@ -20,6 +20,8 @@ pub struct Reassignment {
     pub replicas: Option<Vec<BrokerId>>,
     /// Whether the replication factor may change.
     pub may_change_factor: bool,
+    /// Whether a repair removes a replica only to copy it again. Topic policies allow that.
+    pub is_temporary: bool,
 }
 
 impl Reassignment {
@@ -32,7 +34,7 @@ impl Reassignment {
 /// Starts, replaces or cancels reassignments; each has its own answer, in order.
 ///
 /// Codes: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
-/// NO_REASSIGNMENT_IN_PROGRESS.
+/// NO_REASSIGNMENT_IN_PROGRESS, POLICY_VIOLATION.
 pub fn reassign(image: &Image, asked: &[Reassignment]) -> Decision<Vec<Result<(), Refusal>>> {
     let mut draft = Draft::of(image);
     let results = asked.iter().map(|one| draft.reassign(one)).collect();
@@ -57,6 +59,9 @@ impl Draft {
                 if !asked.may_change_factor && before != after {
                     let why = format!("The replication factor is changed from {before} to {after}");
                     return refuse(ErrorCode::InvalidReplicationFactor, why);
+                }
+                if !asked.is_temporary {
+                    policies::check_replicas(&self.image, topic, before, after)?;
                 }
                 self.start_reassignment(id, target, &[], false)?;
             }

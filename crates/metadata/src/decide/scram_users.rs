@@ -36,11 +36,16 @@ pub fn alter_scram_users(image: &Image, changes: &[ScramChange]) -> Decision<Out
 }
 
 impl<T> Decision<T> {
-    /// Adds [`Image::decoy_key`] if this decision stores a SCRAM user and `image` has no key yet.
-    pub fn with_decoy_key(mut self, image: &Image, random: impl FnOnce() -> Uuid) -> Decision<T> {
+    /// Adds [`Image::cluster_secret`] if `image` has none yet, and it `is_needed` or this decision stores a SCRAM user.
+    pub fn with_cluster_secret(
+        mut self,
+        image: &Image,
+        is_needed: bool,
+        random: impl FnOnce() -> Uuid,
+    ) -> Decision<T> {
         let is_user =
             |record: &Record| matches!(record, Record::Security(SecurityRecord::ScramUser(_)));
-        if image.decoy_key().is_none() && self.records.iter().any(is_user) {
+        if image.cluster_secret().is_none() && (is_needed || self.records.iter().any(is_user)) {
             let key = random().0.to_vec().into();
             self.records.push(Record::Security(SecurityRecord::DecoyKey(key)));
         }

@@ -156,6 +156,7 @@ impl Image {
             Record::Tier(record) => self.tiers.write(record)?,
             Record::Erasure(record) => self.erasures.write(record)?,
             Record::Job(record) => self.jobs.write(record)?,
+            Record::Policy { name, policy } => self.store_policy(name, policy.as_ref()),
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::record::SecurityRecord;
 pub(super) struct Security {
     acls: Arc<Acls>,
     users: OrdMap<(String, ScramMechanism), Arc<ScramUser>>,
-    decoy_key: Option<Secret<Vec<u8>>>,
+    cluster_secret: Option<Secret<Vec<u8>>>,
     tokens: OrdMap<String, Arc<DelegationToken>>,
     quotas: Arc<ClientQuotas>,
 }
@@ -46,10 +46,10 @@ impl Image {
         !self.security.users.is_empty()
     }
 
-    /// The key for the made-up salts of unknown SCRAM users; `None` before the first user. A client
-    /// that knew it could tell which users exist, so no API shows it.
-    pub fn decoy_key(&self) -> Option<&Secret<Vec<u8>>> {
-        self.security.decoy_key.as_ref()
+    /// The key for the made-up salts of unknown SCRAM users, and for the proofs of MQTT gateways; `None` in a cluster
+    /// without such users and without an authorizer. No API shows it.
+    pub fn cluster_secret(&self) -> Option<&Secret<Vec<u8>>> {
+        self.security.cluster_secret.as_ref()
     }
 
     /// A delegation token. An expired token stays until the controller removes it.
@@ -75,7 +75,7 @@ impl Security {
             SecurityRecord::RemoveScramUser { name, mechanism } => {
                 self.users.remove(&(name.clone(), *mechanism)).is_some()
             }
-            SecurityRecord::DecoyKey(key) => self.decoy_key.replace(key.clone()).is_none(),
+            SecurityRecord::DecoyKey(key) => self.cluster_secret.replace(key.clone()).is_none(),
             SecurityRecord::DelegationToken(token) => {
                 self.tokens.insert(token.id.clone(), token.clone());
                 true
@@ -100,7 +100,7 @@ impl Security {
         quotas
             .chain(self.acls.iter().cloned().map(SecurityRecord::Acl))
             .chain(self.users.values().cloned().map(SecurityRecord::ScramUser))
-            .chain(self.decoy_key.clone().map(SecurityRecord::DecoyKey))
+            .chain(self.cluster_secret.clone().map(SecurityRecord::DecoyKey))
             .chain(self.tokens.values().cloned().map(SecurityRecord::DelegationToken))
     }
 }

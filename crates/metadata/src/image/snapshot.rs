@@ -92,6 +92,10 @@ impl Image {
             let value = self.stored_value(setting).map(str::to_owned);
             Record::SettingFromFiles { setting, value }
         });
+        let policies = self.policies().map(|policy| Record::Policy {
+            name: policy.name().to_owned(),
+            policy: Some(policy.clone()),
+        });
         cluster
             .chain(self.features.clone().into_iter().map(feature))
             .chain(self.brokers().map(|b| Record::RegisterBroker((**b).clone())))
@@ -103,6 +107,7 @@ impl Image {
             .chain(self.tiers.records().map(Record::Tier))
             .chain(self.erasures.records().map(Record::Erasure))
             .chain(self.jobs.records().map(Record::Job))
+            .chain(policies)
     }
 
     /// The snapshot of this image.
@@ -179,6 +184,7 @@ impl Image {
         } else {
             // The reader of the table has checked the topics and built the index.
             table.finish(&mut image)?;
+            image.policies = image.recounted_policies();
             image.check_brokers_and_states().map_err(damaged)?;
         }
         if Planted::SnapshotForgetsEpoch.is_here() {

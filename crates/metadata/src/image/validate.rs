@@ -118,7 +118,11 @@ impl Image {
             fresh.intern(shared.clone());
             fresh.add(shared, partitions);
         }
-        if fresh == self.index { Ok(()) } else { Err("the index is out of date".to_owned()) }
+        if fresh == self.index && self.policies == self.recounted_policies() {
+            Ok(())
+        } else {
+            Err("the index is out of date".to_owned())
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 mod convert;
 mod erasures;
 mod jobs;
+mod policies;
 mod security;
 mod tiers;
 
@@ -69,6 +70,7 @@ const NAMES: &[&str] = &[
     "JobMovesEnded",
     "JobOutcome",
     "Balancer",
+    "Policy",
 ];
 
 /// The version that every record is written in today.
@@ -343,6 +345,7 @@ impl Record {
             Record::Job(JobRecord::MovesEnded(_)) => 41,
             Record::Job(JobRecord::Outcome(_)) => 42,
             Record::Job(JobRecord::Balancer(_)) => 43,
+            Record::Policy { .. } => 44,
         }
     }
 

@@ -95,7 +95,13 @@ fn an_absent_replica_is_waited_for_until_it_is_reassigned() {
     report(&mut image, 1);
     assert_eq!(waits(&image), [(2, WaitReason::Unregistered, true)]);
     let replicas = Some(ids(&[1]));
-    let away = Reassignment { topic: "t".into(), index: 0, replicas, may_change_factor: true };
+    let away = Reassignment {
+        topic: "t".into(),
+        index: 0,
+        replicas,
+        may_change_factor: true,
+        is_temporary: false,
+    };
     assert_eq!(commit(&mut image, |image| reassign(image, &[away])), [Ok(())]);
     assert!(waits(&image).is_empty() && !is_complete(&image));
     report(&mut image, 1);

@@ -108,7 +108,13 @@ fn outcome(image: &Image) -> &JobOutcome {
 }
 
 fn by_hand(index: i32, replicas: Option<&[i32]>) -> Reassignment {
-    Reassignment { topic: "t".into(), index, replicas: replicas.map(ids), may_change_factor: true }
+    Reassignment {
+        topic: "t".into(),
+        index,
+        replicas: replicas.map(ids),
+        may_change_factor: true,
+        is_temporary: false,
+    }
 }
 
 fn edited(image: &Image, id: i32, edit: impl FnOnce(&mut Broker)) -> Image {

@@ -171,6 +171,12 @@ fn a_broker_with_many_replicas_in_too_many_states_gets_no_more() {
     let more = [MorePartitions { topic: "t".into(), count: 2, assignments: Some(vec![ids(&[1])]) }];
     check_refused(create_partitions(&beyond, &more, false, &mut random()), advice);
     let replicas = Some(ids(&[1]));
-    let moves = [Reassignment { topic: "t".into(), index: 0, replicas, may_change_factor: true }];
+    let moves = [Reassignment {
+        topic: "t".into(),
+        index: 0,
+        replicas,
+        may_change_factor: true,
+        is_temporary: false,
+    }];
     check_refused(reassign(&beyond, &moves), advice);
 }

@@ -149,6 +149,7 @@ pub fn happen(image: &Image, event: &str) -> Image {
                 index: 0,
                 replicas: (verb == "move").then_some(to),
                 may_change_factor: true,
+                is_temporary: false,
             };
             reassign(image, &[one]).records
         }
@@ -681,6 +682,7 @@ fn a_move_that_must_keep_the_factor_is_counted_by_what_is_to_be() {
         index: 0,
         replicas: Some(ids(replicas)),
         may_change_factor: false,
+        is_temporary: false,
     };
     let refused = |image: &Image, replicas: &[i32]| {
         let decision = reassign(image, &[asked(replicas)]);
@@ -705,6 +707,7 @@ fn moves_that_cannot_be_are_refused_one_by_one() {
         index,
         replicas: replicas.map(ids),
         may_change_factor: true,
+        is_temporary: false,
     };
     let all = [
         asked("t", 0, Some(&[])),

@@ -14,6 +14,7 @@ mod leadership;
 mod limits;
 mod model;
 mod older_levels;
+mod policies;
 mod quotas;
 mod records;
 mod registry;

@@ -248,7 +248,13 @@ impl World {
     }
 
     fn reassign(&mut self, replicas: Option<Vec<BrokerId>>) {
-        let asked = Reassignment { topic: T.into(), index: 0, replicas, may_change_factor: true };
+        let asked = Reassignment {
+            topic: T.into(),
+            index: 0,
+            replicas,
+            may_change_factor: true,
+            is_temporary: false,
+        };
         let decision = reassign(&self.image, &[asked]);
         self.apply(decision.records);
     }

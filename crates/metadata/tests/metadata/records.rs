@@ -5,9 +5,9 @@ use bytes::Bytes;
 use millrace_metadata::{BalancerState, Job, JobOutcome, JobRecord, Pace};
 use millrace_metadata::{
     Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, ErasedUpTo, Erasure,
-    ErasureRecord, ErasureReport, FeatureRange, Listener, Partition, PartitionChange, QuotaEntity,
-    QuotaKind, QuotaValue, Record, Recovery, Resource, ScramMechanism, SecurityRecord, SharedState,
-    TierRecord, UnknownFields,
+    ErasureRecord, ErasureReport, FeatureRange, Listener, Partition, PartitionChange, Policy,
+    QuotaEntity, QuotaKind, QuotaValue, Record, Recovery, Resource, ScramMechanism, SecurityRecord,
+    SharedState, TierRecord, UnknownFields,
 };
 use millrace_model::*;
 
@@ -42,7 +42,7 @@ fn a_fulfilled_erasure_is_an_erased_topic_with_two_more_fields() {
 #[test]
 fn every_number_has_a_golden_record() {
     let numbers: Vec<u32> = golden().iter().map(|(r, _)| r.number()).collect();
-    assert_eq!(numbers, (1..=43).collect::<Vec<_>>());
+    assert_eq!(numbers, (1..=44).collect::<Vec<_>>());
 }
 
 fn check_refused(bytes: &[u8], why: &str) {
@@ -56,7 +56,7 @@ fn what_is_from_the_future_is_named() {
     check_refused(
         &[0x12, 0x03, 0x08, 0xe7, 0x24],
         "metadata record type 4711 (version 0) is not known to this build, which knows types 1 to \
-         43",
+         44",
     );
     check_refused(
         &[0x12, 0x04, 0x08, 0x01, 0x10, 0x09],

@@ -165,6 +165,7 @@ fn decide(image: &Image, (kind, broker, bits): Step) -> Vec<Record> {
                 index,
                 replicas: replicas.clone(),
                 may_change_factor: true,
+                is_temporary: false,
             });
             reassign(image, &moves).records
         }

@@ -329,7 +329,7 @@ impl StoreOrder {
             return Err(invalid(format!("An attached topic needs {TIERED}=true.")));
         }
         let image = &self.node.image();
-        let rules = TableRules { settings: &config.settings, image };
+        let rules = TableRules::new(&config.settings, image);
         let defaults = TopicDefaults { partitions: 1, replication_factor: 1 };
         let new = [stored.as_new(count)];
         let mut random = || self.node.host.random.u64();

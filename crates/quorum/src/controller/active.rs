@@ -391,13 +391,14 @@ impl<'a> ActiveController<'a> {
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
         let membership = self.member.status.borrow().membership.clone();
         let forming = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
-            let Bootstrap { features, settings, users } = &bootstrap;
+            let Bootstrap { features, settings, users, needs_secret } = &bootstrap;
             let decision = decide::bootstrap(image, &cluster_id, features, settings, users);
             if let Err(refusal) = &decision.reply {
                 tracing::error!(%refusal, "the metadata log belongs to another cluster; check the cluster id and metadata.log.dir");
             }
+            let is_own = decision.reply.is_ok();
             let voters = membership.voter_ids().map(|voter| voter.node).collect();
-            decision.with_first_voters(voters).with_decoy_key(image, || random.uuid()).map(drop)
+            decision.with_first_voters(voters).with_cluster_secret(image, *needs_secret && is_own, || random.uuid()).map(drop)
         });
         self.bootstrapping = vec![forming];
         if self.must_jump {

@@ -283,6 +283,7 @@ impl Cluster {
             heartbeat_interval: Duration::from_millis(100),
             balance: None,
             bootstrap: Bootstrap {
+                needs_secret: false,
                 features: vec![("metadata.version".into(), 30)],
                 settings: vec![],
                 users: vec![],

@@ -13,6 +13,7 @@ use millrace_protocol::messages::alter_partition_reassignments_request::AlterPar
 use millrace_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
+use millrace_protocol::temporary;
 
 use super::{Context, broker_ids, broker_numbers, code_and_message, decide};
 use crate::moves::reports;
@@ -73,6 +74,7 @@ fn asked(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
         index: partition.partition_index,
         replicas: partition.replicas.as_deref().map(broker_ids),
         may_change_factor: request.allow_replication_factor_change,
+        is_temporary: temporary::is_marked(&request.unknown_tagged_fields),
     });
     asked.collect()
 }

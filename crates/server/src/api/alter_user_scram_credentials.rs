@@ -39,7 +39,7 @@ pub async fn handle(
     let (names, changes): (Vec<_>, Vec<_>) = by_user.into_iter().unzip();
     let random = context.node.host.random.clone();
     let altered = security_decisions::store_each(context, changes, move |image, valid| {
-        alter_scram_users(image, valid).with_decoy_key(image, || random.uuid())
+        alter_scram_users(image, valid).with_cluster_secret(image, false, || random.uuid())
     })
     .await?;
     altered.iter().flatten().for_each(|change| audit(context, change));

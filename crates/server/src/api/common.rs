@@ -3,6 +3,7 @@
 pub(super) mod acls;
 pub(super) mod alterations;
 pub(super) mod controller_decisions;
+pub(super) mod exemptions;
 pub(super) mod groups;
 pub(super) mod loggers;
 pub(super) mod mutations;

@@ -7,7 +7,7 @@
 //! only in dots and underscores the second is refused, which Kafka overlooks within one request.
 //! The defaults and the settings that a topic inherits are those of the controller, as in Kafka. Only a higher
 //! `default.replication.factor` of the brokers wins over the controller's.
-//! Create topic policies (`create.topic.policy.class.name`) are left out.
+//! Topic policies are built in, in place of `create.topic.policy.class.name`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,10 @@ use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateT
 use millrace_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
+use millrace_protocol::temporary;
 
 use super::{Context, broker_ids, duplicates};
-use crate::api::common::mutations;
+use crate::api::common::{exemptions, mutations};
 use millrace_data_path::api::common::internal::CLUSTER_METADATA;
 
 /// The versions that are served.
@@ -39,6 +40,8 @@ pub async fn handle(
     let names = Vec::from_iter(wanted.iter().map(|topic| topic.name.as_str()));
     let grants =
         context.authorize_cluster_or_topics(Operation::Create, Operation::Create, &names).await;
+    let is_temporary = temporary::is_marked(&request.unknown_tagged_fields);
+    let exemptions = exemptions::of(context, &names, is_temporary).await;
     let describable = context.filter(Operation::DescribeConfigs, ResourceKind::Topic, names).await;
     let denied = Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
     for topic in wanted.extract_if(.., |topic| !grants.allows(&topic.name)) {
@@ -54,7 +57,7 @@ pub async fn handle(
     let random = context.node.host.random.clone();
     let validate_only = request.validate_only;
     let create = move |image: &_, topics: &[NewTopic]| {
-        let rules = TableRules { settings: &config.settings, image };
+        let rules = TableRules { settings: &config.settings, image, exemptions };
         create_topics(image, &rules, topics, defaults, validate_only, &mut || random.u64())
     };
     let cost = |_: &_, _: &_, created: &CreatedTopic| created.partitions;

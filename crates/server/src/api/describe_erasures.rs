@@ -34,6 +34,10 @@ pub async fn handle(
     let newest = |image: &Image| Decision::unchanged(Ok(image.clone()));
     let image = security_decisions::change(context, newest).await?;
     if report::is_asked(&request.unknown_tagged_fields) {
+        // The request was forwarded, so the proof of its connection is not known here.
+        if !context.caller.accept_route_proof(&image, &request.unknown_tagged_fields) {
+            return Err(millrace_model::ErrorCode::InvalidRequest.into());
+        }
         let erasures = for_reader(context, &image).await;
         return Ok(DescribeErasuresResponse {
             error_message: None,

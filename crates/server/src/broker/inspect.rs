@@ -83,6 +83,7 @@ impl OfflineAuthorizer {
         let authorizer = Authorizer::new(&config.settings, host, silent).await?;
         authorizer.acls_loaded();
         let requester = Requester {
+            has_route_grant: false,
             principal,
             address: (address, 0).into(),
             listener: listener.into(),

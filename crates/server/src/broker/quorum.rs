@@ -61,6 +61,10 @@ pub(super) fn options(
                 .unwrap_or(10),
         }),
         bootstrap: Bootstrap {
+            needs_secret: !config
+                .settings
+                .text(millrace_config::broker::AUTHORIZER_CLASS_NAME)
+                .is_empty(),
             features: resources.directories.bootstrap.features.clone(),
             settings: BOOTSTRAP_SETTINGS.into_iter().filter_map(given).collect(),
             users: resources.directories.bootstrap.users.clone(),

@@ -246,6 +246,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let shows_clients = resources.config.http_listener.is_some() && access.shows_names();
     let max_push_bytes = settings.get(broker::TELEMETRY_MAX_BYTES);
     let node = Arc::new(Node {
+        started_at: host.clock.wall(),
         id: resources.config.node_id,
         cluster_id: resources.identity.cluster_id.clone(),
         incarnation: resources.identity.incarnation,

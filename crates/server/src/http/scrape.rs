@@ -10,6 +10,7 @@ mod partitions;
 mod process;
 mod queues;
 mod tiers;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,6 +62,7 @@ fn write(
     node.metrics.gateways.write(&mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);
+        usage::write(node, &health.image, &mut page);
     }
     page.finish()
 }

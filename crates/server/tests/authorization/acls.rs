@@ -218,6 +218,7 @@ async fn an_authorizer_fails_closed_at_its_start() {
     let authorizer = start("super.users", "User:admin").await.unwrap();
     let admits = async |user| {
         let requester = Requester {
+            has_route_grant: false,
             principal: millrace_model::Principal::user(user),
             address: ([127, 0, 0, 1], 1).into(),
             listener: "CONTROLLER".into(),

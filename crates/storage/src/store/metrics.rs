@@ -1,24 +1,19 @@
 //! Metrics of a store. Only logs that have changed are measured again, so idle logs cost nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millrace_host::Histogram;
-use millrace_model::limits::{LARGEST_TOPICS_SHOWN, METRICS_IDLE_AFTER};
-use millrace_model::{Offset, PartitionId, Timestamp, TopicName};
+use millrace_model::limits::METRICS_IDLE_AFTER;
+use millrace_model::{Offset, PartitionId, Timestamp};
 use tokio::time::Instant;
 
 use super::{OpenDirectory, Store, StoreInner};
 use crate::cleaner::CleanerMetrics;
-use crate::directory::{Directory, ScrubStats};
+use crate::directory::ScrubStats;
 use crate::log::Log;
-
-/// So many dormant logs count for the sizes of their topics whatever their size. Further ones count
-/// only from [`LARGE_LOG_BYTES`] on, so that small ones cost no memory here.
-const MAX_SMALL_DORMANT_LOGS: usize = 10_000;
-const LARGE_LOG_BYTES: u64 = 16 << 20;
 
 /// If no scrape comes, so many changed logs are measured without one.
 const MAX_CHANGED_LOGS: usize = 50_000;
@@ -30,8 +25,6 @@ pub struct StoreMetrics {
     pub total: LogSize,
     /// The number of dormant logs.
     pub dormant: usize,
-    /// The topics with the most bytes here, the largest first.
-    pub largest_topics: Vec<(u64, TopicName)>,
     /// The logs whose end has moved within [`METRICS_IDLE_AFTER`].
     pub active: Vec<PartitionId>,
     /// The logs with open transactions, and the newest timestamp in the oldest one.
@@ -71,13 +64,9 @@ pub struct DirectoryMetrics {
 /// Each log as it was measured last, and the sums over all logs.
 #[derive(Default)]
 pub(super) struct Ledger {
-    logs: BTreeMap<PartitionId, (LogSize, Offset, TopicName)>,
-    /// The dormant logs that count for their topics, with their bytes.
-    dormant: BTreeMap<PartitionId, (u64, TopicName)>,
+    logs: BTreeMap<PartitionId, (LogSize, Offset)>,
     /// The sums over the logs that are awake.
     total: LogSize,
-    topic_bytes: BTreeMap<TopicName, u64>,
-    topics_by_size: BTreeSet<(u64, TopicName)>,
     written_at: BTreeMap<PartitionId, Instant>,
     open_transactions: BTreeMap<PartitionId, Timestamp>,
 }
@@ -98,7 +87,6 @@ impl Store {
             dormant += sums.logs;
         }
         ledger.written_at.retain(|_, at| now - *at < METRICS_IDLE_AFTER);
-        let largest = ledger.topics_by_size.iter().rev().take(LARGEST_TOPICS_SHOWN);
         let directory = |OpenDirectory { directory, .. }: &OpenDirectory| DirectoryMetrics {
             path: directory.path.clone(),
             total_bytes: directory.total_bytes.load(Ordering::Acquire),
@@ -109,7 +97,6 @@ impl Store {
         StoreMetrics {
             total,
             dormant,
-            largest_topics: largest.cloned().collect(),
             active: ledger.written_at.keys().copied().collect(),
             open_transactions: ledger.open_transactions.clone(),
             directories: self.0.working().map(directory).collect(),
@@ -125,7 +112,6 @@ impl Store {
         self.0.context.changed_logs.lock().remove(&log.id());
         self.0.cleaners.forget(log);
         ledger.forget_awake(log.id());
-        ledger.forget_dormant(log.id());
     }
 }
 
@@ -133,20 +119,13 @@ impl StoreInner {
     fn measure_changed(&self, ledger: &mut Ledger, now: Instant) {
         let changed = std::mem::take(&mut *self.context.changed_logs.lock());
         for id in changed {
-            ledger.forget_dormant(id);
             let log = self.logs.read().get(&id).cloned();
             if let Some(log) = log {
                 // Cleared first, so that a change during the measurement lists the log again.
                 log.has_changed.store(false, Ordering::SeqCst);
                 ledger.measure(&log, now);
-                continue;
-            }
-            ledger.forget_awake(id);
-            if let Some((_, row)) = self.row_of(id).filter(|(_, row)| row.is_asleep())
-                && counts_for_topic(row.size_bytes, ledger.dormant.len())
-            {
-                ledger.resize_topic(&row.topic, 0, row.size_bytes);
-                ledger.dormant.insert(id, (row.size_bytes, row.topic));
+            } else {
+                ledger.forget_awake(id);
             }
         }
     }
@@ -157,21 +136,6 @@ impl StoreInner {
             self.measure_changed(&mut self.ledger.lock(), self.context.host.clock.now());
         }
     }
-}
-
-fn counts_for_topic(size_bytes: u64, counted: usize) -> bool {
-    size_bytes >= LARGE_LOG_BYTES || (size_bytes > 0 && counted < MAX_SMALL_DORMANT_LOGS)
-}
-
-/// Has the first scrape count the dormant logs that a start has found.
-pub(super) fn list_dormant(directory: &Directory) {
-    let mut ids = Vec::new();
-    for (id, row) in directory.table.lock().behind(None) {
-        if counts_for_topic(row.size_bytes, ids.len()) {
-            ids.push(id);
-        }
-    }
-    directory.context.changed_logs.lock().extend(ids);
 }
 
 impl Log {
@@ -192,10 +156,7 @@ impl Ledger {
         let id = log.id();
         let size = log.size();
         let end = log.bounds().log_end;
-        let old = self
-            .logs
-            .insert(id, (size, end, log.topic().clone()))
-            .map(|(size, end, _)| (size, end));
+        let old = self.logs.insert(id, (size, end));
         if end != old.map_or(log.end_when_opened, |(_, end)| end) {
             self.written_at.insert(id, now);
         }
@@ -203,40 +164,23 @@ impl Ledger {
             Some(open) => self.open_transactions.insert(id, open.last_timestamp),
             None => self.open_transactions.remove(&id),
         };
-        self.replace(log.topic(), old.unwrap_or_default().0, size);
+        self.replace(old.unwrap_or_default().0, size);
     }
 
     fn forget_awake(&mut self, id: PartitionId) {
         self.written_at.remove(&id);
         self.open_transactions.remove(&id);
-        if let Some((size, _, topic)) = self.logs.remove(&id) {
-            self.replace(&topic, size, LogSize::default());
+        if let Some((size, _)) = self.logs.remove(&id) {
+            self.replace(size, LogSize::default());
         }
     }
 
-    fn forget_dormant(&mut self, id: PartitionId) {
-        if let Some((bytes, topic)) = self.dormant.remove(&id) {
-            self.resize_topic(&topic, bytes, 0);
-        }
-    }
-
-    fn replace(&mut self, topic: &TopicName, old: LogSize, new: LogSize) {
+    fn replace(&mut self, old: LogSize, new: LogSize) {
         self.total = LogSize {
             bytes: self.total.bytes - old.bytes + new.bytes,
             segments: self.total.segments - old.segments + new.segments,
             producers: self.total.producers - old.producers + new.producers,
             damaged_logs: self.total.damaged_logs - old.damaged_logs + new.damaged_logs,
         };
-        self.resize_topic(topic, old.bytes, new.bytes);
-    }
-
-    fn resize_topic(&mut self, topic: &TopicName, old_bytes: u64, new_bytes: u64) {
-        let before = self.topic_bytes.remove(topic).unwrap_or(0);
-        self.topics_by_size.remove(&(before, topic.clone()));
-        let after = before - old_bytes + new_bytes;
-        if after > 0 {
-            self.topic_bytes.insert(topic.clone(), after);
-            self.topics_by_size.insert((after, topic.clone()));
-        }
     }
 }

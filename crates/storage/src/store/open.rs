@@ -16,8 +16,7 @@ use super::matching::{self, Listing};
 use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
 use super::{
-    DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
-    twins,
+    DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, scrub, twins,
 };
 use crate::agenda::Agenda;
 use crate::cleaner::{self, LogCleaner};
@@ -81,7 +80,6 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let has_all_folders = matching::report_missing(&directories);
     for OpenDirectory { directory, .. } in &directories {
         report.dormant += directory.table.lock().sums().logs;
-        metrics::list_dormant(directory);
     }
     let makers = options.makers.unwrap_or(options.directories.len());
     // As in Kafka, all directories must have the same epoch.

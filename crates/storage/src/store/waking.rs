@@ -109,7 +109,6 @@ impl StoreInner {
                     recovery::report_missing_folder(&path);
                     directory.note_missing(id);
                 }
-                self.context.changed_logs.lock().insert(id);
                 return Err(StorageError::Occupied { path, why: "it is missing".to_owned() });
             }
             Err(failure) => return Err(self.wake_failed(directory, id, row, failure)),
@@ -218,7 +217,6 @@ impl StoreInner {
                     directory.kept.lock().insert(row.name(id), Closed::Damaged);
                 }
                 directory.drop_row(id);
-                self.context.changed_logs.lock().insert(id);
                 match is_foreign {
                     Ok(false) if is_missing => Ok(None),
                     Ok(false) => {

@@ -10,6 +10,7 @@ const PATHS = {
   schema: "M5 3h10l4 4v14H5zM9 9h3M9 13h6M9 17h6",
   move: "M4 8h16M16 4l4 4-4 4M20 16H4M8 12l-4 4 4 4",
   mirror: "M12 3v18M8 7l-5 10h5zM16 7l5 10h-5z",
+  bars: "M6 20v-7M12 20V4M18 20V9",
   gauge: "M5 19a9 9 0 1 1 14 0zM12 14l4-5",
   user: "M8 8a4 4 0 1 0 8 0a4 4 0 1 0-8 0M4 21c1-8 15-8 16 0",
   shield: "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6z",

@@ -22,6 +22,7 @@ impl Bench {
         let tasks = Tasks::simulated(Duration::from_millis(1));
         let audit = Audit::start(&settings, &Host::real(tasks.clone(), tasks)).await.unwrap();
         let alice = Requester {
+            has_route_grant: false,
             principal: Principal::user("alice"),
             address: "127.0.0.1:1".parse().unwrap(),
             listener: "CLIENTS".into(),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{BoxFuture, Either, Ready, ready};
 use futures::{StreamExt, stream};
-use millrace_metadata::{Acls, Rights};
+use millrace_metadata::{Acls, Rights, Verdict};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
 use millrace_model::mqtt_topics::{REJECTED, source_of_retained};
 use millrace_model::topic_names::{INTERNAL, MIRROR_NOTES_PREFIX, SCHEMAS};
@@ -206,9 +206,11 @@ impl Subject {
         let source = name.filter(|_| kind == ResourceKind::Topic).and_then(source_of_retained);
         let name = source.or(name);
         let request = AccessRequest { operation, kind, name };
+        let is_by_route = self.requester.has_route_grant && is_for_routes(request);
         Ok(match &self.authorizer.decider {
             None => Rule::NoAuthorizer,
             Some(_) if self.is_super_user => Rule::SuperUser,
+            Some(Decider::Remote(_)) if is_by_route => Rule::Route,
             Some(Decider::Remote(service)) => {
                 let began = self.scope.as_ref().map(|scope| scope.began);
                 service.cached(&self.requester, request, began)?
@@ -219,7 +221,10 @@ impl Subject {
                     Some(name) => self.rights.verdict(operation, kind, name),
                     None => self.rights.verdict_by_kind(operation, kind, allow_if_no_acl),
                 };
-                Rule::Acls { verdict, allow_if_no_acl }
+                match verdict {
+                    Verdict::NoMatch | Verdict::NoAcl if is_by_route => Rule::Route,
+                    verdict => Rule::Acls { verdict, allow_if_no_acl },
+                }
             }
         })
     }
@@ -304,6 +309,13 @@ fn needs_administrator(request: AccessRequest<&str>) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether an MQTT gateway needs the action to write and read the topic of a route.
+fn is_for_routes(AccessRequest { operation, kind, name }: AccessRequest<&str>) -> bool {
+    kind == ResourceKind::Topic
+        && matches!(operation, Operation::Read | Operation::Write | Operation::Describe)
+        && !name.is_some_and(millrace_model::topic_names::is_own_topic)
 }
 
 /// Whether a node has this right. A node may speak to other nodes, and create the internal topics

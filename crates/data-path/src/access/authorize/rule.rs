@@ -16,6 +16,8 @@ pub enum Rule {
         /// Whether the action is allowed.
         allows: bool,
     },
+    /// An MQTT route grants a device its own messages of the topic.
+    Route,
     /// The image has not caught up yet.
     NotLoaded,
     /// The ACLs have decided.
@@ -40,7 +42,7 @@ impl Rule {
     /// Whether the action is allowed.
     pub fn allows(&self) -> bool {
         match self {
-            Rule::NoAuthorizer | Rule::SuperUser => true,
+            Rule::NoAuthorizer | Rule::SuperUser | Rule::Route => true,
             Rule::NotLoaded | Rule::NoAdministrator | Rule::NoAnswer => false,
             Rule::Node { allows } | Rule::Policy { allows } => *allows,
             Rule::Acls { verdict, allow_if_no_acl } => verdict.allows(*allow_if_no_acl),
@@ -54,6 +56,7 @@ impl fmt::Display for Rule {
             Rule::NoAuthorizer => f.write_str("no authorizer"),
             Rule::SuperUser => f.write_str("super.users"),
             Rule::Node { .. } => f.write_str("the fixed permissions of a node"),
+            Rule::Route => f.write_str("an MQTT route with the device's name"),
             Rule::NotLoaded => f.write_str("only super.users may act until the ACLs are loaded"),
             Rule::Acls { verdict: Verdict::Allowed(acl) | Verdict::Denied(acl), .. } => acl.fmt(f),
             Rule::Acls { verdict: Verdict::NoMatch, .. } => {

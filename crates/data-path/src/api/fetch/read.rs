@@ -241,7 +241,7 @@ fn answer(
     if throttle_time_ms > 0 {
         return Fetched { throttle_time_ms, ..Fetched::default() };
     }
-    context.node.metrics.batches_fetched(reads.len(), bytes);
+    context.node.metrics.batches_fetched(context.traffic(), reads.len(), bytes);
     let mut records = Vec::new();
     let partitions = targets.into_iter().zip(reads).map(|(target, (read, replica))| {
         let PartitionRead { outcome, batches, bytes, reservation, origin, .. } = read;

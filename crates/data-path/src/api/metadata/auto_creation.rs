@@ -1,7 +1,7 @@
 //! Topics that are created because a client asked about them (Kafka class
 //! `DefaultAutoTopicCreationManager`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,9 @@ use std::time::Duration;
 use millrace_host::log_limited;
 use millrace_model::limits::{LEADERSHIP_WAIT, MAX_ENDS_ASKED};
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName, set_of};
+use millrace_model::{
+    BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName, map_of, set_of,
+};
 use millrace_protocol::Message;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -30,12 +32,12 @@ const TIMEOUT_MS: i32 = 2_000;
 const LEADER_POLL: Duration = Duration::from_millis(5);
 
 /// Creates the missing topics among `names` that are `describable`, if the broker creates topics.
-/// The caller finds the result in the image. Returns the names that the client may not create.
+/// The caller finds the result in the image. Returns the error of each topic that an ACL or a policy forbids.
 pub async fn create_missing<'a>(
     context: &Context,
     names: &[&'a str],
     describable: &Grants,
-) -> BTreeSet<&'a str> {
+) -> BTreeMap<&'a str, ErrorCode> {
     let config = context.node.config();
     let image = context.node.image();
     let is_missing = |name: &&str| describable.allows(name) && image.topic_named(name).is_none();
@@ -46,7 +48,7 @@ pub async fn create_missing<'a>(
         let _ = tokio::time::timeout(LEADERSHIP_WAIT, wait_for_leaders(context, &for_mqtt)).await;
     }
     if !config.auto_create_topics || missing.is_empty() {
-        return BTreeSet::new();
+        return BTreeMap::new();
     }
     let grants =
         context.authorize_cluster_or_topics(Operation::Create, Operation::Create, &missing).await;
@@ -62,11 +64,17 @@ pub async fn create_missing<'a>(
             ..Default::default()
         })
         .collect();
+    let mut refused = Vec::new();
     if !topics.is_empty() {
-        request_creation(context, topics).await;
+        refused = request_creation(context, topics).await;
         let _ = tokio::time::timeout(LEADERSHIP_WAIT, wait_for_leaders(context, &missing)).await;
     }
-    set_of(missing.into_iter().filter(|name| !grants.allows(name)))
+    refused.retain(|topic| topic.error_code == ErrorCode::PolicyViolation.code());
+    let violating = set_of(refused.iter().map(|topic| topic.name.as_str()));
+    map_of(missing.into_iter().filter_map(|name| match grants.allows(name) {
+        true => violating.contains(name).then_some((name, ErrorCode::PolicyViolation)),
+        false => Some((name, ErrorCode::TopicAuthorizationFailed)),
+    }))
 }
 
 /// Waits until the leaders of these topics serve. A leader whose image lacks the topic would refuse
@@ -105,13 +113,18 @@ pub fn as_node(context: &Context) -> Context {
     as_node
 }
 
-/// Asks the controller to create `topics` and waits briefly for it. Failures are only logged.
-async fn request_creation(context: &Context, topics: Vec<CreatableTopic>) {
-    for topic in create_as_caller(context, topics).await {
+/// Like [`create_as_caller`], and logs the refusals.
+async fn request_creation(
+    context: &Context,
+    topics: Vec<CreatableTopic>,
+) -> Vec<CreatableTopicResult> {
+    let refused = create_as_caller(context, topics).await;
+    for topic in &refused {
         let why = topic.error_message.as_deref().unwrap_or_default();
         log_limited!(warn, topic.error_code, topic = topic.name, %why,
             "cannot create a topic automatically; the client's next request tries again");
     }
+    refused
 }
 
 /// Asks the controller to create `topics` in the caller's name, and waits briefly for it. Returns the

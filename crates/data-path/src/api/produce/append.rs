@@ -289,7 +289,7 @@ impl PartitionTarget<'_> {
                 return Ok((sent, outcome));
             }
         };
-        context.node.metrics.batches_appended(replica.traffic(), size, records);
+        context.node.metrics.batches_appended(context.traffic(), replica.traffic(), size, records);
         Ok((SendOutcome::Appended, outcome_of(appended, acks, replica, epoch, resent)))
     }
 }

@@ -112,7 +112,7 @@ fn append(
     let records = batches.record_count();
     let (appended, epoch) =
         replica.append_restored(batches).map_err(|failure| append_error(failure, name, index))?;
-    context.node.metrics.batches_appended(replica.traffic(), size, records);
+    context.node.metrics.batches_appended(context.traffic(), replica.traffic(), size, records);
     if appended.first == Offset::ZERO {
         let verb = if acks == MIRROR_ACKS { "mirror" } else { "restore" };
         context.audit_cluster_change(Operation::Alter, format!("began to {verb} {name}-{index}"));

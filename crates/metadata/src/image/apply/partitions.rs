@@ -59,6 +59,7 @@ impl Image {
         self.erasures.remove_topic(id);
         self.topics_by_name.remove(&topic.name);
         self.index.remove_topic(&topic.name);
+        self.policies.count(topic.name.as_str(), -(topic.partitions as isize));
         self.take_configs(&Resource::topic(&topic.name));
         Ok(())
     }
@@ -71,6 +72,7 @@ impl Image {
             return Err(format!("the next partition is {}", topic.partitions));
         }
         let settings = self.own_settings(&topic.name);
+        self.policies.count(topic.name.as_str(), 1);
         self.store_topic(Topic { partitions: topic.partitions + 1, ..Topic::clone(topic) });
         let mut shared = new.shared.clone();
         if shared.settings != settings {

@@ -6,7 +6,7 @@ use millrace_model::{
 };
 use prost::Message;
 
-use super::{Decoded, erasures, jobs, security, tiers};
+use super::{Decoded, erasures, jobs, policies, security, tiers};
 use crate::broker::{
     Broker, ControllerRegistration, DegradedDirectories, DirectoryMarks, Listener, Share,
 };
@@ -74,6 +74,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         Record::Tier(record) => tiers::payload_of(record),
         Record::Erasure(record) => erasures::payload_of(record),
         Record::Job(record) => jobs::payload_of(record),
+        Record::Policy { name, policy } => policies::payload_of(name, policy.as_deref()),
     }
 }
 
@@ -124,6 +125,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
         27..=31 | 37 | 38 => Record::Tier(tiers::record_of(number, payload)?),
         32..=35 => Record::Erasure(erasures::record_of(number, payload)?),
         39..=43 => Record::Job(jobs::record_of(number, payload)?),
+        44 => policies::record_of(payload)?,
         36 => {
             let super::EpochJump { leader_epochs, producer_ids } = Message::decode(payload)?;
             Record::EpochJump { leader_epochs, producer_ids }

@@ -31,6 +31,7 @@ pub struct Inventory {
     pub topics_not_chosen: Vec<String>,
     pub missing_acls: Option<Vec<String>>,
     pub missing_quotas: Option<Vec<String>>,
+    pub missing_policies: Option<Vec<String>>,
     pub missing_users: Option<Vec<String>>,
     /// The same in words, each with its subject.
     #[serde(skip)]
@@ -164,6 +165,24 @@ impl Inventory {
             let remedy = if is_following { "quotas=true copies them" } else { BY_HAND };
             self.missing_quotas = self.compare("Quotas", both, remedy);
         }
+        // A policy with other rules counts as missing.
+        let policies = async |side: &Side| {
+            let all = side.ask("list the topic policies", side.client.policy_rules()).await;
+            all.map_err(|error| side.name_permission(error, "Describe"))
+        };
+        let theirs = policies(source).await;
+        let equal = policies(here).await.map(|mut ours| {
+            ours.retain(|name, rules| {
+                theirs.as_ref().is_ok_and(|all| all.get(name) == Some(rules))
+            });
+            ours
+        });
+        let both = [theirs, equal].map(|all| all.map(|all| all.into_keys().collect()));
+        let remedy = "they are absent here or have other rules, so use `millrace policies set`";
+        self.missing_policies = match &both[0] {
+            Ok(none) if BTreeSet::is_empty(none) => Some(Vec::new()),
+            _ => self.compare("Topic policies", both, remedy),
+        };
         let both = [users(source).await, users(here).await];
         self.missing_users =
             self.compare("SCRAM users", both, "passwords cannot be copied, so create these users");

@@ -162,9 +162,12 @@ pub async fn alter<T: Send + 'static>(
     if valid.is_empty() {
         return results;
     }
+    let topics = valid.iter().filter(|(resource, _)| resource.kind == ResourceKind::Topic);
+    let topics = Vec::from_iter(topics.map(|(resource, _)| resource.name.as_str()));
+    let exemptions = super::exemptions::of(context, &topics, false).await;
     let settings = context.node.config().settings.clone();
     let decided = decide(context, TIMEOUT_MS, move |image| {
-        let rules = TableRules { settings: &settings.at_image(image, None), image };
+        let rules = TableRules { settings: &settings.at_image(image, None), image, exemptions };
         change(image, &rules, &valid, validate_only)
     });
     let decided = decided.await;

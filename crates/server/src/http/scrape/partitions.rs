@@ -32,7 +32,7 @@ pub(super) fn write(
     page.set(catalog::OFFLINE_REPLICAS, broker.replicas.offline_count().max(in_failed));
     write_replication(&broker.replicas, page);
     write_hangs(&broker.replicas, &health.image, page);
-    write_topics(&broker.replicas, store, limit(broker::MILLRACE_METRICS_TOPICS), page);
+    write_topics(&broker.replicas, limit(broker::MILLRACE_METRICS_TOPICS), page);
     write_partitions(node, health, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
 }
 
@@ -75,7 +75,7 @@ fn write_replication(replicas: &Replicas, page: &mut Page) {
     }
 }
 
-fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &mut Page) {
+fn write_topics(replicas: &Replicas, limit: usize, page: &mut Page) {
     let active = replicas.active_topics().into_iter();
     let mut active = Vec::from_iter(active.map(|(topic, recent)| (topic, recent.totals)));
     active
@@ -84,9 +84,6 @@ fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &
         page.add(catalog::TOPIC_PRODUCED_BYTES, &[topic], totals.produced_bytes);
         page.add(catalog::TOPIC_PRODUCED_RECORDS, &[topic], totals.produced_records);
         page.add(catalog::TOPIC_FETCHED_BYTES, &[topic], totals.fetched_bytes);
-    }
-    for (bytes, topic) in store.largest_topics.iter().take(limit) {
-        page.add(catalog::TOPIC_SIZE_BYTES, &[topic], bytes);
     }
     page.add(catalog::LEFT_OUT, &[&"topics"], active.len().saturating_sub(limit));
 }

@@ -225,7 +225,7 @@ impl Accounts for CurrentAccounts<'_> {
     /// cluster id serves until the metadata has its first user, and with it a secret key.
     fn decoy_key(&self) -> &[u8] {
         self.image
-            .decoy_key()
+            .cluster_secret()
             .map_or(self.authenticator.node.cluster_id.as_bytes(), |key| key.expose())
     }
 }

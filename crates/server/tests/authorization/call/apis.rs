@@ -80,6 +80,11 @@ apis! {
     DescribeMoves: describe_moves_request::DescribeMovesRequest,
         describe_moves_response::DescribeMovesResponse;
     AlterMoves: alter_moves_request::AlterMovesRequest, alter_moves_response::AlterMovesResponse;
+    DescribePolicies: describe_policies_request::DescribePoliciesRequest,
+        describe_policies_response::DescribePoliciesResponse;
+    AlterPolicy: alter_policy_request::AlterPolicyRequest, alter_policy_response::AlterPolicyResponse;
+    DescribeUsage: describe_usage_request::DescribeUsageRequest,
+        describe_usage_response::DescribeUsageResponse;
     ManageStore: manage_store_request::ManageStoreRequest,
         manage_store_response::ManageStoreResponse;
     CallRegistry: call_registry_request::CallRegistryRequest,

@@ -13,6 +13,7 @@ mod mirrors;
 mod moves;
 mod nodes;
 mod placement;
+mod policies;
 mod quorum;
 mod schemas;
 mod set_aside;
@@ -45,6 +46,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     master_keys::check,
     mirrors::check,
     moves::check,
+    policies::check,
     nodes::certificates,
     nodes::clocks,
     nodes::flapping,

@@ -8,6 +8,7 @@ use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_command_support::mirror_notes::{GroupStatus, Risk, TopicStatus};
 use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::messages::describe_moves_response::DescribeMovesResponse;
+use millrace_protocol::messages::describe_policies_response::DescribedPolicy;
 use millrace_protocol::report::{
     BudgetReport, DirectoryReport, FencingReport, HangReport, KeysReport, LossReport, NodeReport,
     OpenErasureReport, RebalanceReport, SetAsideReport, SlownessReport, TierReport,
@@ -78,6 +79,8 @@ pub struct Facts {
     pub jobs: Option<DescribeMovesResponse>,
     /// What a rebalance would change, if a check needs that and a rebalance can run now.
     pub rebalance: Option<DescribeMovesResponse>,
+    /// The topic policies, with their violations.
+    pub policies: Vec<DescribedPolicy>,
     /// The schema registry's answer to `/v1/status`, with that to `/v1/conflicts` as `conflicts`; null if there is none.
     pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,

@@ -70,6 +70,7 @@ pub enum Check {
     Upgrade,
     Job,
     Balancer,
+    Policy,
     Reassignment,
     SeparateControllers,
 }

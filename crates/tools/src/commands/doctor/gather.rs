@@ -7,6 +7,7 @@ mod metadata;
 mod mirrors;
 mod moves;
 mod offsets;
+mod policies;
 mod schemas;
 mod survey;
 mod transactions;
@@ -47,6 +48,7 @@ pub async fn facts(
     }
     Box::pin(mirrors::gather(&survey, &mut facts)).await;
     facts.registry = Box::pin(schemas::gather(&survey, &facts)).await;
+    Box::pin(policies::gather(&survey, &mut facts)).await;
     let wants_plan = super::checks::needs_plan(&facts);
     Box::pin(moves::gather(&survey, &mut facts, wants_plan)).await;
     facts.unchecked = survey.into_unchecked();

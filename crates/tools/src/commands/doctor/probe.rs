@@ -8,15 +8,13 @@ use millrace_client::{
 };
 use millrace_command_support::failure::Failure;
 use millrace_command_support::stop::Stop;
+use millrace_model::topic_names::PROBE_PREFIX;
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::facts::Facts;
 
 /// A step of the probe may take so many times `--timeout`: it waits for the controller, or for new logs.
 pub const ANSWERS_PER_STEP: u32 = 3;
-
-/// The name of the topic begins with this, so that one ACL can allow all probes.
-const PREFIX: &str = "millrace-doctor-";
 
 /// The most replicas of a partition.
 const REPLICAS: usize = 3;
@@ -74,7 +72,7 @@ fn new_topic(cluster: &ClusterClient, brokers: &[BrokerId]) -> NewTopic {
     let factor = REPLICAS.min(brokers.len());
     let replicas = |first| brokers.iter().copied().cycle().skip(first).take(factor).collect();
     NewTopic {
-        name: format!("{PREFIX}{:016x}", cluster.host().random.u64()),
+        name: format!("{PROBE_PREFIX}{:016x}", cluster.host().random.u64()),
         assignment: (0..brokers.len()).map(replicas).collect(),
         ..NewTopic::default()
     }
@@ -126,7 +124,8 @@ fn trouble(step: &str, error: &ClientError) -> Trouble {
 fn note(facts: &mut Facts, trouble: Trouble) {
     match trouble {
         Trouble::Denied => {
-            let reason = format!("this user lacks Create, Write or Read on the topics {PREFIX}*");
+            let reason =
+                format!("this user lacks Create, Write or Read on the topics {PROBE_PREFIX}*");
             facts.unchecked.entry(reason).or_default().insert(SUBJECT);
         }
         Trouble::Failed(problem) => facts.probe.failures.push(problem),

@@ -18,6 +18,8 @@ use millrace_command_support::failure::{Failure, refuse_if};
 use millrace_command_support::output::Output;
 use millrace_command_support::stop::Stop;
 use millrace_model::{BrokerId, set_of};
+use millrace_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use millrace_protocol::temporary;
 use serde_json::json;
 
 use super::examine::{Examined, Examiner};
@@ -241,7 +243,12 @@ impl Repair<'_> {
         let cluster = self.cluster();
         let targets = [(self.name, Some(replicas))];
         let alter = || async {
-            let results = cluster.alter_reassignments(&targets, may_resize).await?;
+            let request = AlterPartitionReassignmentsRequest {
+                allow_replication_factor_change: may_resize,
+                unknown_tagged_fields: temporary::mark(),
+                ..Default::default()
+            };
+            let results = cluster.reassign_by(request, &targets).await?;
             results.into_values().try_for_each(|result| result)
         };
         let list = join(replicas, ",");

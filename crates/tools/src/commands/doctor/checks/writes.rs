@@ -107,10 +107,9 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             return Vec::new();
         };
     let routes = gateways.iter().filter_map(|settings| settings.get(keys::MQTT_ROUTES));
-    let targets =
-        routes.flat_map(|routes| routes.split(',')).filter_map(|route| route.rsplit_once(':'));
-    // A target that begins with `!` is no topic.
-    let topics = targets.map(|(_, topic)| topic.trim()).filter(|topic| !topic.starts_with('!'));
+    let routes =
+        routes.flat_map(|text| millrace_model::mqtt_routes::parse(text).unwrap_or_default());
+    let topics = routes.filter_map(|route| route.topic);
     let missing = set_of(topics.filter(|topic| lacks(facts, topic)));
     let finding = |topic: &str| {
         let line =
