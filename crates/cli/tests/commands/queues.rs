@@ -257,7 +257,7 @@ fn runs_side_by_side_and_after_a_lost_bookmark_send_each_letter_once() {
     let again = "millrace queue redrive jobs --again 0-299";
     check(&node, again, 0, &["Sent 300", "300 to the topic jobs"]);
     check(&node, again, 0, &["Sent 0", "300 left out"]);
-    check(&node, "millrace queue redrive jobs --again 300", 1, &["below 300"]);
+    check(&node, "millrace queue redrive jobs --again 300", 1, &["from offset 300"]);
     assert_eq!(repeated_jobs(&node, 3), "");
 }
 
@@ -381,4 +381,12 @@ fn a_released_job_waits_also_after_a_restart_and_later_jobs_pass_it() {
         node.process = millrace_testkit::Process::start(line, &node.folder.path().join(job));
         node.wait_logged("Kafka Server started");
     }
+}
+
+#[test]
+fn a_released_job_of_a_quiet_queue_returns_after_its_delay_and_not_after_its_lock() {
+    let node = Node::start(&format!("{ALONE}group.share.max.record.lock.duration.ms=3600000\n"));
+    expect(&node, "millrace queue create jobs --retry-delay 100 --lock-ms 1h");
+    expect(&node, "echo failing | millrace produce jobs");
+    assert_eq!(expect(&node, &format!("{TAKE} --release --max-messages 3")), "failing\n".repeat(3));
 }

@@ -135,12 +135,10 @@ impl SessionPartition {
             window.acquire(&selection, &session.member, &settings.rules, partition.queues.now());
             let delivered = selection.records.unsigned_abs();
             partition.queues.counters.delivered.fetch_add(delivered, Ordering::Relaxed);
-            let deadline = window.next_deadline();
-            let is_earlier =
-                deadline.is_some_and(|due| live.wakes_at.is_none_or(|wakes| due < wakes));
-            if is_earlier || window.version() != version {
+            if window.version() != version {
                 partition.wakeup.notify_one();
             }
+            partition.follow_deadline(live);
             Ok(Some(selection))
         })
     }

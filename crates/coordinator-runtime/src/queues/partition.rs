@@ -49,7 +49,7 @@ pub(super) struct Live {
     pub is_writing_letters: bool,
     /// The fetches that wait for records, oldest first.
     pub waiting: VecDeque<Arc<Notify>>,
-    /// When the partition's task ends the next lock.
+    /// When the partition's task ends the next lock or delay.
     pub wakes_at: Option<Timestamp>,
     pub read_sizes: ReadSizes,
 }
@@ -207,6 +207,14 @@ impl SharePartition {
         }
         self.offer(live, &settings);
         if is_needed { Ok(live.wakes_at) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
+    /// Wakes the partition's task if a lock or a delay ends before the task would wake up.
+    pub fn follow_deadline(&self, live: &Live) {
+        let deadline = live.loaded.as_ref().and_then(|loaded| loaded.window.next_deadline());
+        if deadline.is_some_and(|due| live.wakes_at.is_none_or(|wakes| due < wakes)) {
+            self.wakeup.notify_one();
+        }
     }
 
     /// Whether the window differs from its committed snapshot.

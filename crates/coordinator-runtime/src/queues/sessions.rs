@@ -195,10 +195,7 @@ impl ShareSession {
                 if partition.has_changed(window) && live.begin_sync() {
                     to_save.push(partition.clone());
                 }
-                if is_renewal {
-                    // The new deadline is the earliest if the group's lock duration was lowered.
-                    partition.wakeup.notify_one();
-                }
+                partition.follow_deadline(live);
                 partition.offer(live, &settings);
                 if Planted::AckBeforeSave.is_here() {
                     return Ok(0);

@@ -158,9 +158,11 @@ pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Fa
     let mut text = format!("{verb} {sent} dead letter(s) from {topic} back to the queue {name}.");
     text.extend(topics.iter().map(|(topic, count)| format!("\n{count} to the topic {topic}")));
     if sent_before > 0 {
+        let options =
+            if args.again.is_some() { "another range of offsets" } else { "their offsets" };
         text += &format!(
             "\n{sent_before} left out, because another run has already sent or skipped them; to \
-             send them again, use --again with a different range of offsets"
+             send them again, use --again with {options}"
         );
     }
     output.print(
@@ -180,14 +182,16 @@ fn select(
     let Some(Letters { partition: index, offsets }) = args.chosen() else { return Ok(waiting) };
     let partition = (topic.to_owned(), *index);
     let name = partition_name(&partition);
-    let Range { start: bookmark, end } = waiting.get(&partition).cloned().unwrap_or_default();
+    let missing =
+        || Failure::new(format!("the dead-letter topic {topic} has no partition {index}"));
+    let Range { start: bookmark, end } = waiting.get(&partition).cloned().ok_or_else(missing)?;
     if args.again.is_some() {
         let mut later = (offsets.start.max(bookmark).get()..offsets.end.get()).map(Offset);
         refuse_if(
             !later.all(|offset| sent_singly.contains(*index, offset)),
             format!(
-                "--again accepts only offsets of {name} below {bookmark}, and those that --offset has \
-                 sent; to send waiting dead letters, use --offset or no option"
+                "--again accepts only dead letters that were sent before, but those of {name} from offset \
+                 {bookmark} on still wait; to send these, use --offset or no option"
             ),
         )?;
     } else {
