@@ -1,6 +1,7 @@
 //! The syntax of the setting with the routes of the MQTT gateway. The controller checks changes by it too.
 
-use crate::mqtt_topics::{REJECTED, source_of_retained};
+use crate::mqtt_topics::source_of_retained;
+use crate::topic_names::is_fixed_own_topic;
 
 /// The setting that lists the routes.
 pub const ROUTES: &str = "millrace.gateway.mqtt.routes";
@@ -77,8 +78,8 @@ fn parse_route(entry: &str) -> Result<WrittenRoute<'_>, &'static str> {
     if matches!(topic, "" | "." | "..") || topic.len() > 249 || !topic.chars().all(is_legal) {
         return Err("name a topic of up to 249 letters, digits, dots, underscores and hyphens");
     }
-    if topic == REJECTED || source_of_retained(topic).is_some() {
-        return Err("name a topic of your own, because the gateway itself writes to this one");
+    if is_fixed_own_topic(topic) || source_of_retained(topic).is_some() {
+        return Err("name a topic of your own, because Millrace itself writes to this one");
     }
     Ok(WrittenRoute { filter, topic: Some(topic) })
 }

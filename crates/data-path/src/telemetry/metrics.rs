@@ -199,8 +199,10 @@ impl Metrics {
     }
 
     /// A consumer was given `bytes` of batches from a read of so many partitions.
-    pub fn batches_fetched(&self, by: &UserTraffic, partitions: usize, bytes: usize) {
-        by.read_bytes.fetch_add(bytes as u64, Relaxed);
+    pub fn batches_fetched(&self, by: Option<&UserTraffic>, partitions: usize, bytes: usize) {
+        if let Some(user) = by {
+            user.read_bytes.fetch_add(bytes as u64, Relaxed);
+        }
         self.fetched_partitions.fetch_add(partitions as u64, Relaxed);
         self.fetched_bytes.fetch_add(bytes as u64, Relaxed);
     }

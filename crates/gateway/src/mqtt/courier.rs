@@ -28,29 +28,21 @@ use crate::session::{Session, Writer};
 pub struct HeldWriter {
     _session: Arc<Session>,
     writer: Writer,
-    /// Whether the producer has the grant of the routes, so that the gateway must check each message.
-    has_grant: bool,
 }
 
 /// What one trip of the courier writes with.
 struct Trip {
-    routes: Arc<Routes>,
     /// The user's ordinary session.
     login: Arc<Session>,
     /// The session that writes.
     session: Arc<Session>,
-    has_grant: bool,
     held: Option<HeldWriter>,
 }
 
 impl Trip {
     fn writer(&mut self) -> &Writer {
-        let Trip { login, session, has_grant, held, .. } = self;
-        let new = || HeldWriter {
-            _session: login.clone(),
-            writer: session.writer(),
-            has_grant: *has_grant,
-        };
+        let Trip { login, session, held } = self;
+        let new = || HeldWriter { _session: login.clone(), writer: session.writer() };
         &held.get_or_insert_with(new).writer
     }
 }
@@ -97,21 +89,19 @@ impl Courier {
         mut held: Option<HeldWriter>,
     ) -> (Arc<str>, Option<HeldWriter>) {
         let topic = writes.topic.clone();
-        let routes = self.gateway.routes();
+        let routes = writes.routes.clone();
         match self.gateway.logins.session(&self.caller).await {
             Ok(login) if *topic == *REJECTED => {
                 Box::pin(self.reject_all(&routes, &login, writes.messages)).await;
             }
             Ok(login) => {
-                let has_placeholders = routes.has_placeholders(&topic);
-                // A producer with messages in flight is kept, also if the routes have changed.
-                let has_grant = held.as_ref().map_or(has_placeholders, |held| held.has_grant);
-                if has_grant || has_placeholders {
+                let has_grant = routes.has_placeholders(&topic);
+                if has_grant {
                     Box::pin(self.keep_permitted(&routes, &login, &topic, &mut writes.messages))
                         .await;
                 }
                 let session = self.session_for(&login, has_grant);
-                let mut trip = Trip { routes, login, session, has_grant, held };
+                let mut trip = Trip { login, session, held };
                 let uncopied = self.write_all(&mut trip, writes).await;
                 if !uncopied.is_empty() {
                     let session = trip.session.clone();
@@ -190,13 +180,14 @@ impl Courier {
     async fn write_all(
         &self,
         trip: &mut Trip,
-        Writes { topic, messages, is_alone }: Writes,
+        Writes { topic, routes, messages, is_alone }: Writes,
     ) -> Vec<Uncopied> {
         let mut messages = messages.into_iter();
         let mut known = BTreeMap::new();
         let mut uncopied = Vec::new();
         for write in messages.by_ref() {
-            match self.destination(trip, &topic, &write.message.name, &mut known).await {
+            let name = &write.message.name;
+            match self.destination(&trip.session, &routes, &topic, name, &mut known).await {
                 Err(outcome) => self.report(write.serial, outcome),
                 Ok(destination) if is_alone => {
                     uncopied.extend(
@@ -217,13 +208,13 @@ impl Courier {
     /// The route's topic, or the fallback topic if the former has been missing for some time.
     async fn destination(
         &self,
-        Trip { routes, session, has_grant, .. }: &Trip,
+        session: &Session,
+        routes: &Routes,
         topic: &Arc<str>,
         name: &str,
         known: &mut BTreeMap<Arc<str>, Presence>,
     ) -> Result<Destination, Outcome> {
-        let fallback =
-            std::iter::once_with(|| routes.fallback_of(name, topic).filter(|_| !has_grant));
+        let fallback = std::iter::once_with(|| routes.fallback_of(name, topic));
         for candidate in std::iter::once(Some(topic)).chain(fallback) {
             let Some(candidate) = candidate else { break };
             let is_fallback = candidate != topic;
@@ -253,7 +244,11 @@ impl Courier {
         let mut presence = Presence::Missing;
         for pause_ms in CREATION_PAUSES_MS {
             let found = Box::pin(session.client.fetch_topic(topic, true)).await;
-            if !found.is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+            let code = found.err().and_then(|error| error.code());
+            if !matches!(
+                code,
+                Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::PolicyViolation)
+            ) {
                 self.gateway.absences.forget(topic);
                 return Presence::Likely;
             }
@@ -330,6 +325,11 @@ impl Courier {
                     let rejection = Rejection::by_topic(write, destination.topic, error);
                     self.reject(session, vec![rejection]).await;
                     return None;
+                }
+                Outcome::Rejected => {
+                    let topic = &*destination.topic;
+                    log_limited!(warn, topic, topic, %error, "a topic rejects an MQTT message");
+                    Outcome::Rejected
                 }
                 outcome => outcome,
             },

@@ -293,7 +293,7 @@ impl Device {
                 None => self.unreleased.insert(id, Unreleased::InWindow),
             };
         }
-        self.window.push(id, target, message, bytes, now);
+        self.window.push(id, target, message, self.routes.clone(), bytes, now);
         self.answer(now);
     }
 
@@ -310,7 +310,8 @@ impl Device {
     /// Puts the will behind the other messages. Call it after the connection's end.
     pub fn publish_will(&mut self, now: Instant) {
         if let Some(will) = self.will.take() {
-            self.window.push(0, self.routes.target_of(&will.name), will.into(), 0, now);
+            let target = self.routes.target_of(&will.name);
+            self.window.push(0, target, will.into(), self.routes.clone(), 0, now);
             self.answer(now);
         }
     }

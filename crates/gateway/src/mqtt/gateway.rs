@@ -1,5 +1,6 @@
 //! What all connections of the MQTT gateway share.
 
+use std::fmt::{self, Display};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -107,19 +108,41 @@ impl Gateway {
         if matches!(subject, Subject::Message(_) | Subject::Will(_)) {
             count(&counters.dropped_messages);
         }
-        match subject {
+        let why = self.explain(reason, &subject);
+        match &subject {
             Subject::Message(name) => log_limited!(warn, reason as u8, %peer,
-                client_id = ?short(client_id), mqtt_topic = ?short(&name),
-                "refused an MQTT message: {reason}"),
+                client_id = ?short(client_id), mqtt_topic = ?short(name),
+                "refused an MQTT message: {why}"),
             Subject::Will(name) => log_limited!(warn, reason as u8, %peer,
-                client_id = ?short(client_id), mqtt_topic = ?short(&name),
-                "dropped an MQTT will: {reason}"),
+                client_id = ?short(client_id), mqtt_topic = ?short(name),
+                "dropped an MQTT will: {why}"),
             Subject::Filter(filter) => log_limited!(warn, reason as u8, %peer,
-                client_id = ?short(client_id), filter = ?short(&filter),
-                "refused an MQTT subscription: {reason}"),
+                client_id = ?short(client_id), filter = ?short(filter),
+                "refused an MQTT subscription: {why}"),
             Subject::Connection => log_limited!(info, reason as u8, %peer,
-                client_id = ?short(client_id), "ended an MQTT connection: {reason}"),
+                client_id = ?short(client_id), "ended an MQTT connection: {why}"),
         }
+    }
+
+    /// The usual advice for a missing permission leads to an ACL, which would let a device act as all others.
+    fn explain(&self, reason: Reason, subject: &Subject) -> impl Display {
+        let has_placeholders = |name: &str| {
+            let routes = self.routes();
+            routes.topics_under(name).iter().any(|topic| routes.has_placeholders(topic))
+        };
+        fmt::from_fn(move |text| {
+            match subject {
+            Subject::Message(name) | Subject::Will(name) | Subject::Filter(name)
+                if reason == Reason::NotAuthorized && has_placeholders(name) =>
+            {
+                text.write_str(
+                    "a route with %u or %c keeps a device to the MQTT topics with its own name, unless \
+                     it is locked out; do not give a device an ACL, which would open all subtrees to it",
+                )
+            }
+            _ => write!(text, "{reason}"),
+        }
+        })
     }
 }
 

@@ -5,6 +5,8 @@
 //!   with them the later ones of the same MQTT topic, so that the newest message is written last.
 //! - Devices share batches, so a rejection may be meant for another device's message. A message is
 //!   refused only when it was rejected alone.
+//! - A message keeps the routes of its arrival. Messages under different routes are never on their way together,
+//!   because they may need different producers.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use tokio::time::Instant;
 use super::limits::{RETRY_PAUSE, STALL, UNACKNOWLEDGED_LIMIT};
 use super::message::Message;
 use super::reason::Reason;
-use super::routes::Target;
+use super::routes::{Routes, Target};
 
 /// A message is sent alone after so many rejections in shared batches.
 const SHARED_REJECTIONS: u8 = 2;
@@ -51,6 +53,8 @@ pub struct Write {
 #[derive(Debug)]
 pub struct Writes {
     pub topic: Arc<str>,
+    /// The routes under which the messages arrived.
+    pub routes: Arc<Routes>,
     pub messages: Vec<Write>,
     /// Whether the one message needs a producer of its own.
     pub is_alone: bool,
@@ -78,6 +82,7 @@ struct Entry {
     id: u16,
     serial: u64,
     message: Arc<Message>,
+    routes: Arc<Routes>,
     bytes: usize,
     arrived_at: Instant,
     rejections: u8,
@@ -107,6 +112,7 @@ impl Lane {
         serial: u64,
         id: u16,
         message: Arc<Message>,
+        routes: Arc<Routes>,
         bytes: usize,
         now: Instant,
     ) {
@@ -116,7 +122,8 @@ impl Lane {
             Target::NoRoute => State::Refused(Reason::NoRoute),
             Target::Oversized => State::Refused(Reason::Oversized),
         };
-        let entry = Entry { id, serial, message, bytes, arrived_at: now, rejections: 0, state };
+        let entry =
+            Entry { id, serial, message, routes, bytes, arrived_at: now, rejections: 0, state };
         self.entries.push_back(entry);
     }
 
@@ -162,7 +169,9 @@ impl Lane {
             return None;
         }
         let topic = self.target.topic()?.clone();
-        let mut writes = Writes { topic, messages: Vec::new(), is_alone: false };
+        let is_open = |entry: &&Entry| matches!(entry.state, State::Sent | State::Waiting);
+        let routes = self.entries.iter().find(is_open)?.routes.clone();
+        let mut writes = Writes { topic, routes, messages: Vec::new(), is_alone: false };
         for entry in &mut self.entries {
             let is_suspect = entry.rejections >= SHARED_REJECTIONS;
             if is_suspect && entry.state == State::Sent {
@@ -171,7 +180,7 @@ impl Lane {
             if entry.state != State::Waiting {
                 continue;
             }
-            if is_suspect && self.sent > 0 {
+            if (is_suspect && self.sent > 0) || !Arc::ptr_eq(&entry.routes, &writes.routes) {
                 break;
             }
             entry.state = State::Sent;

@@ -34,7 +34,7 @@ pub enum Reason {
          has more than 60,000 filters or a will with more than 64 user properties"
     )]
     TooLarge,
-    #[error("the topic does not take this record; check its max.message.bytes")]
+    #[error("the topic does not take this record, because of its max.message.bytes or its schema")]
     Rejected,
     #[error(
         "the message is above millrace.gateway.mqtt.max.packet.bytes, or has more than 64 user properties"

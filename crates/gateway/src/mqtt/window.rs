@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::lane::{Lane, Outcome, Settled, Writes};
 use super::limits::{CONNECTION_BYTES, RECEIVE_MAXIMUM};
 use super::message::Message;
-use super::routes::Target;
+use super::routes::{Routes, Target};
 
 /// See the module.
 #[derive(Default)]
@@ -29,6 +29,7 @@ impl Window {
         id: u16,
         target: &Target,
         message: Arc<Message>,
+        routes: Arc<Routes>,
         bytes: usize,
         now: Instant,
     ) {
@@ -37,7 +38,7 @@ impl Window {
             self.lanes.push(Lane::new(target.clone()));
             self.lanes.len() - 1
         });
-        self.lanes[index].push(self.next_serial, id, message, bytes, now);
+        self.lanes[index].push(self.next_serial, id, message, routes, bytes, now);
         self.next_serial += 1;
         self.messages += 1;
         self.bytes += bytes;

@@ -4,6 +4,7 @@
 //! only what was appended since, then reads everything once more for its answer.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_config::broker;
@@ -237,11 +238,17 @@ fn answer(
     reads: Vec<TargetRead>,
 ) -> Fetched {
     let bytes = reads.iter().map(|(read, _)| read.bytes).sum();
-    let throttle_time_ms = context.meter.fetched(bytes);
+    // With the grant of its routes, an MQTT gateway reads the records of all devices, and not for this user (MQTT-12).
+    let is_for_user = !context.caller.has_route_grant.load(Ordering::Relaxed);
+    let throttle_time_ms = if is_for_user { context.meter.fetched(bytes) } else { 0 };
     if throttle_time_ms > 0 {
         return Fetched { throttle_time_ms, ..Fetched::default() };
     }
-    context.node.metrics.batches_fetched(context.traffic(), reads.len(), bytes);
+    context.node.metrics.batches_fetched(
+        is_for_user.then(|| context.traffic()),
+        reads.len(),
+        bytes,
+    );
     let mut records = Vec::new();
     let partitions = targets.into_iter().zip(reads).map(|(target, (read, replica))| {
         let PartitionRead { outcome, batches, bytes, reservation, origin, .. } = read;

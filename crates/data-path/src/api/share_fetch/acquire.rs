@@ -85,7 +85,7 @@ pub(super) async fn acquire(
         fetch.round(&mut windows).await;
         let has_news = fetch.redirect_within.is_some() && images.has_changed().unwrap_or(true);
         if is_late || has_news || fetch.must_answer() {
-            context.node.metrics.batches_fetched(context.traffic(), ids.len(), fetch.bytes);
+            context.node.metrics.batches_fetched(Some(context.traffic()), ids.len(), fetch.bytes);
             return fetch.finish();
         }
         if let Some(limit) = fetch.redirect_within {
