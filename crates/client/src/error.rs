@@ -129,6 +129,11 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
         | ErrorCode::TransactionalIdAuthorizationFailed => {
             "this client lacks a permission; `millrace security check` shows which"
         }
+        // Only the answer to an automatic creation has no message.
+        ErrorCode::PolicyViolation => {
+            "the topic does not exist, and a policy forbids creating it with the default settings; \
+             `millrace policies list --topic NAME` shows the rules"
+        }
         // The broker's message only repeats the code.
         ErrorCode::CoordinatorNotAvailable => {
             return ": the group or transactional id has no coordinator yet; it needs a majority of \

@@ -91,7 +91,12 @@ fn a_team_cannot_get_around_its_policy_and_doctor_lists_older_topics() {
         );
     }
     expect(&node, "millrace policies set auto --prefix auto. --min-replicas 2");
-    check(&node, "echo x | millrace produce auto.x", 1, &["POLICY_VIOLATION"]);
+    check(
+        &node,
+        "echo x | millrace produce auto.x",
+        1,
+        &["POLICY_VIOLATION", "policies list --topic"],
+    );
     expect(&node, "echo x | millrace produce automatic");
     check(
         &node,
@@ -143,6 +148,31 @@ fn the_owner_of_a_prefix_is_told_the_one_acl_that_a_queue_needs() {
     expect(&node, &advice.expect(&told.errors).replace("USER", "shop"));
     check_team(&node, create, 0, &["is ready"]);
     check_team(&node, "millrace queue describe shop.jobs", 0, &["retry delay 25000 ms"]);
+}
+
+#[test]
+fn a_team_reads_its_rules_and_its_queue_is_created_and_deleted_whole_or_not_at_all() {
+    let node = with_team("");
+    let acl = "millrace acls --add --allow-principal User:shop --operation All";
+    expect(&node, &format!("{acl} --topic dlq.shop. --resource-pattern-type prefixed"));
+    expect(&node, "millrace policies set jobs --prefix shop. --max retention.ms=1d");
+    expect(
+        &node,
+        "millrace policies set letters --prefix dlq.shop. --max retention.ms=1d --protect",
+    );
+    check_team(&node, "millrace policies list", 1, &["add --topic NAME"]);
+    let rules = "jobs: --prefix shop. --max retention.ms=86400000";
+    check_team(&node, "millrace policies list --topic shop.jobs", 0, &[rules]);
+    check_team(&node, "millrace policies list --topic other", 1, &["TOPIC_AUTHORIZATION_FAILED"]);
+
+    let create = "millrace queue create shop.jobs";
+    check_team(&node, create, 1, &["max retention.ms", "--config NAME=VALUE"]);
+    check_team(&node, &format!("{create} --config retention.ms=1d"), 0, &["is ready"]);
+    let delete = "millrace queue delete shop.jobs";
+    check_team(&node, delete, 1, &["protects the topic dlq.shop.jobs"]);
+    assert!(expect(&node, "millrace topics list").lines().any(|topic| topic == "shop.jobs"));
+    expect(&node, "millrace policies delete letters");
+    check_team(&node, delete, 0, &["shop.jobs, dlq.shop.jobs"]);
 }
 
 #[test]

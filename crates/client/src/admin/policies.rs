@@ -24,8 +24,23 @@ impl ClusterClient {
         &self,
         checks_topics: bool,
     ) -> BoxFuture<'_, Result<Vec<DescribedPolicy>, ClientError>> {
+        self.ask_for_policies(DescribePoliciesRequest { checks_topics, ..Default::default() })
+    }
+
+    /// The policies that cover a topic's name, with only their rules. Kafka and release 0.5.0 have none.
+    pub async fn policies_of(&self, topic: &str) -> Result<Vec<DescribedPolicy>, ClientError> {
+        let request = DescribePoliciesRequest { topic: Some(topic.into()), ..Default::default() };
+        match self.retry("the controller", || self.ask_for_policies(request.clone())).await {
+            Err(ClientError::NeedsMillrace { .. }) => Ok(Vec::new()),
+            described => described,
+        }
+    }
+
+    fn ask_for_policies(
+        &self,
+        request: DescribePoliciesRequest,
+    ) -> BoxFuture<'_, Result<Vec<DescribedPolicy>, ClientError>> {
         Box::pin(async move {
-            let request = DescribePoliciesRequest { checks_topics, ..Default::default() };
             let answer = self.call_controller(&request).await?;
             ClientError::check(answer.error_code, answer.error_message)?;
             Ok(answer.policies)

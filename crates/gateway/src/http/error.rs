@@ -117,6 +117,7 @@ impl From<&ClientError> for Error {
                     ));
                 }
                 ErrorCode::OffsetOutOfRange => 410,
+                ErrorCode::PolicyViolation => 422,
                 ErrorCode::MessageTooLarge
                 | ErrorCode::RecordListTooLarge
                 | ErrorCode::OffsetMetadataTooLarge => 413,

@@ -112,7 +112,10 @@ pub(super) fn check_new_partitions(
         check(policy, policy.replicas_violation(topic, replicas))?;
         check(policy, policy.partitions_violation(topic, present + added))?;
         if policy.max_total_partitions.is_some_and(|max| total + added > max) {
-            let found = format!("{added} new partition(s) beside the {total} of all topics");
+            let found = format!(
+                "{added} more partition(s), making {} in all covered topics",
+                total + added
+            );
             let rule = policy_rules::MAX_TOTAL_PARTITIONS;
             return Err(refusal(policy, &Violation::of(policy, rule, topic, found)));
         }

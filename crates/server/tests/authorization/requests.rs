@@ -293,6 +293,7 @@ fn of_cluster(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
         ("DescribeMoves", "") => call!(DescribeMoves v;),
         ("AlterMoves", "") => call!(AlterMoves v; action: 3),
         ("DescribePolicies", "") => call!(DescribePolicies v;),
+        ("DescribePolicies", "topic") => call!(DescribePolicies v; topic: Some(TOPIC.into())),
         ("AlterPolicy", "") => call!(AlterPolicy v; name: "p".into()),
         ("DescribeUsage", "") => call!(DescribeUsage v;),
         ("ManageStore", "") => call!(ManageStore v;),

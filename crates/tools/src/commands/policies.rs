@@ -1,8 +1,8 @@
 //! `millrace policies`: sets, lists and deletes topic policies.
 
 use clap::{Args, Subcommand};
-use millrace_client::ClusterClient;
 use millrace_client::admin::policies::Rules;
+use millrace_client::{ClientError, ClusterClient};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::explanation::quoted;
 use millrace_command_support::failure::Failure;
@@ -24,7 +24,7 @@ enum Verb {
     /// Create a policy, or replace all its rules
     Set(Box<SetArgs>),
     /// Show the policies, and the existing topics that violate them
-    List(Options),
+    List(ListArgs),
     /// Delete a policy; its topics stay
     Delete(NamedArgs),
 }
@@ -66,6 +66,15 @@ struct SetArgs {
 }
 
 #[derive(Args, Debug)]
+struct ListArgs {
+    /// Show only the rules for this topic name; this needs no permission on the cluster
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Args, Debug)]
 struct NamedArgs {
     /// The name of the policy
     name: String,
@@ -85,7 +94,8 @@ struct Options {
 pub async fn run(args: PoliciesArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::Set(args) => set(&args).await,
-        Verb::List(options) => list(&options).await,
+        Verb::List(ListArgs { topic: Some(topic), options }) => list_of(&topic, &options).await,
+        Verb::List(ListArgs { topic: None, options }) => list(&options).await,
         Verb::Delete(args) => delete(&args).await,
     }
 }
@@ -102,12 +112,33 @@ async fn set(args: &SetArgs) -> Result<(), Failure> {
 }
 
 async fn list(Options { bootstrap, output }: &Options) -> Result<(), Failure> {
-    let policies = describe(&bootstrap.cluster("policies")?).await?;
+    let policies = describe(&bootstrap.cluster("policies")?).await.map_err(|error| match error
+        .code()
+    {
+        Some(ErrorCode::ClusterAuthorizationFailed) => Failure::new(
+            "listing all policies needs Describe on the cluster; to see the rules for one of your \
+                 topics, add --topic NAME",
+        ),
+        _ => error.into(),
+    })?;
     let text = match policies.is_empty() {
         true => "The cluster has no topic policy.".to_owned(),
         false => Vec::from_iter(policies.iter().map(text)).join("\n\n"),
     };
     output.print(text, &json!({"policies": Value::from_iter(policies.iter().map(document))}));
+    Ok(())
+}
+
+async fn list_of(topic: &str, Options { bootstrap, output }: &Options) -> Result<(), Failure> {
+    let policies = bootstrap.cluster("policies")?.policies_of(topic).await?;
+    let lines = policies.iter().map(|policy| format!("{}: {}", policy.name, options(policy)));
+    let text = match policies.is_empty() {
+        true => format!("No policy covers the topic {topic}."),
+        false => Vec::from_iter(lines).join("\n"),
+    };
+    let documents = policies.iter().map(document);
+    let rules = documents.map(|all| json!({"name": all["name"], "rules": all["rules"]}));
+    output.print(text, &json!({"policies": Value::from_iter(rules)}));
     Ok(())
 }
 
@@ -124,8 +155,8 @@ async fn delete(NamedArgs { name, options }: &NamedArgs) -> Result<(), Failure> 
     Ok(())
 }
 
-async fn describe(cluster: &ClusterClient) -> Result<Vec<DescribedPolicy>, Failure> {
-    Ok(cluster.retry("the controller", || cluster.describe_policies(true)).await?)
+async fn describe(cluster: &ClusterClient) -> Result<Vec<DescribedPolicy>, ClientError> {
+    cluster.retry("the controller", || cluster.describe_policies(true)).await
 }
 
 impl SetArgs {
@@ -151,18 +182,22 @@ impl SetArgs {
 }
 
 /// The rules are shown as the options that set them, so that they can be copied into a command.
-fn text(policy: &DescribedPolicy) -> String {
-    let DescribedPolicy { name, topic_count, partition_count, violation_count, .. } = policy;
+fn options(policy: &DescribedPolicy) -> String {
     let options = policy.rules.iter().map(|rule| match rule.name.as_str() {
         names::PROTECT => format!("--{}", rule.name),
         name => format!("--{name} {}", quoted(&rule.value)),
     });
+    Vec::from_iter(options).join(" ")
+}
+
+fn text(policy: &DescribedPolicy) -> String {
+    let DescribedPolicy { name, topic_count, partition_count, violation_count, .. } = policy;
     let mut lines = vec![
         format!(
             "{name}: {topic_count} topic(s), {partition_count} partition(s), {violation_count} \
              violation(s)"
         ),
-        format!("  {}", Vec::from_iter(options).join(" ")),
+        format!("  {}", options(policy)),
     ];
     lines.extend(policy.violations.iter().map(|one| format!("  {}", violation_text(one))));
     let unlisted = *violation_count as usize - policy.violations.len();

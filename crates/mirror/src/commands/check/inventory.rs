@@ -181,7 +181,7 @@ impl Inventory {
         let remedy = "they are absent here or have other rules, so use `millrace policies set`";
         self.missing_policies = match &both[0] {
             Ok(none) if BTreeSet::is_empty(none) => Some(Vec::new()),
-            _ => self.compare("Topic policies", both, remedy),
+            _ => self.compare("Policies", both, remedy),
         };
         let both = [users(source).await, users(here).await];
         self.missing_users =

@@ -204,7 +204,7 @@ pub static API_TABLE: &[Api] = &[
     serial!(CallRegistry, call_registry, Broker, ByResource),
     at_controller!(DescribeMoves, describe_moves, Cluster(Describe)),
     at_controller!(AlterMoves, alter_moves, Cluster(Alter)),
-    at_controller!(DescribePolicies, describe_policies, Cluster(Describe)),
+    at_controller!(DescribePolicies, describe_policies, ByResource),
     at_controller!(AlterPolicy, alter_policy, Cluster(Alter)),
     serial!(DescribeUsage, describe_usage, Broker, Cluster(Describe)),
 ];

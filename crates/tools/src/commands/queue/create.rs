@@ -14,6 +14,7 @@ use millrace_model::special_timestamps::EARLIEST;
 use serde_json::json;
 
 use super::{Named, cannot, keys, offsets_at, own_settings, usual_letter_topic};
+use crate::commands::topics::parse_configs;
 
 /// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`.
 const OF_TOPIC: i8 = 1;
@@ -23,6 +24,10 @@ const LETTER_HEADER_BYTES: i64 = 16 << 10;
 
 /// The four delays between five deliveries add up to 375 s, so a record outlasts an outage of five minutes.
 const DEFAULT_RETRY_DELAY_MS: u32 = 25_000;
+
+/// The beginnings of the settings with which a dead-letter topic would refuse or drop dead letters.
+const ONLY_FOR_JOBS: [&str; 4] =
+    ["cleanup.policy", "confluent.", "millrace.schema.", "message.timestamp."];
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
@@ -51,6 +56,9 @@ pub(super) struct CreateArgs {
     /// Where the doubling of the delay ends [default: 10m]
     #[arg(long, value_name = "MS")]
     max_retry_delay: Option<u32>,
+    /// A setting of the topic and the dead-letter topic, if they are new; may be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    config: Vec<String>,
 }
 
 pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Failure> {
@@ -60,12 +68,7 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     check(cluster, name).await?;
     let settings = Box::pin(group_settings(cluster, args)).await.map_err(&failed)?;
     let letters = settings[keys::DEAD_LETTER_TOPIC].clone();
-    let replication_factor = args.replication_factor;
-    let topic = NewTopic { name: name.clone(), replication_factor, ..NewTopic::default() };
-    let configs = [(keys::TAKES_DEAD_LETTERS.to_owned(), "true".to_owned())].into();
-    let letter_topic =
-        NewTopic { name: letters.clone(), partitions: Some(1), configs, ..topic.clone() };
-    let topic = NewTopic { partitions: args.partitions, ..topic };
+    let [topic, letter_topic] = new_topics(args, &letters)?;
     is_new_topic(&topic, cluster.validate_topic(&topic).await)?;
     match cluster.validate_topic(&letter_topic).await {
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
@@ -98,6 +101,23 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
         &json!({"queue": name, "deadLetterTopic": letters, "created": is_new}),
     );
     Ok(())
+}
+
+/// The topic of the jobs, and the dead-letter topic.
+fn new_topics(args: &CreateArgs, letters: &str) -> Result<[NewTopic; 2], Failure> {
+    let topic = NewTopic {
+        name: args.queue.name.clone(),
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        configs: parse_configs(&args.config)?,
+        ..NewTopic::default()
+    };
+    let mut configs = topic.configs.clone();
+    configs.retain(|key, _| !ONLY_FOR_JOBS.iter().any(|prefix| key.starts_with(prefix)));
+    configs.insert(keys::TAKES_DEAD_LETTERS.to_owned(), "true".to_owned());
+    let letter_topic =
+        NewTopic { name: letters.to_owned(), partitions: Some(1), configs, ..topic.clone() };
+    Ok([topic, letter_topic])
 }
 
 /// The settings that the group has of its own, with those of the options, and the defaults of a queue for the rest.
@@ -230,6 +250,13 @@ fn is_new_topic(topic: &NewTopic, outcome: Result<(), ClientError>) -> Result<bo
     match outcome {
         Ok(()) => Ok(true),
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(false),
+        Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
+            Err(Failure::new(format!(
+                "cannot create the topic {}: {error}\nChoose other values with --partitions, \
+             --replication-factor or --config NAME=VALUE.",
+                topic.name
+            )))
+        }
         Err(error) => Err(cannot(format!("create the topic {}", topic.name))(error)),
     }
 }

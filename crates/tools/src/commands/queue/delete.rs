@@ -9,7 +9,7 @@ use millrace_client::{ClientError, ClusterClient};
 use millrace_command_support::failure::{Failure, refuse_if};
 use millrace_command_support::output::Output;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{ErrorCode, Operation, set_of};
+use millrace_model::{ErrorCode, Operation, policy_rules, set_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use serde_json::json;
 
@@ -59,6 +59,7 @@ pub(super) async fn delete(args: &DeleteArgs, output: Output) -> Result<(), Fail
         Vec::from_iter(groups.iter().filter(|group| group.is_share()).map(|group| &*group.id));
     let parts = Box::pin(find_parts(&queue, &share_groups)).await.map_err(&failed)?;
     Box::pin(check_rights(cluster, &parts)).await?;
+    Box::pin(check_unprotected(cluster, &parts)).await?;
     if !args.force {
         Box::pin(check_nothing_is_lost(
             &mut queue,
@@ -166,6 +167,23 @@ async fn check_rights(cluster: &ClusterClient, parts: &Parts) -> Result<(), Fail
             ),
         )
     })
+}
+
+/// Refuses before the first deletion if a topic policy would refuse a later one.
+async fn check_unprotected(cluster: &ClusterClient, parts: &Parts) -> Result<(), Failure> {
+    for topic in &parts.topics {
+        for policy in cluster.policies_of(topic).await? {
+            refuse_if(
+                policy.rules.iter().any(|rule| rule.name == policy_rules::PROTECT),
+                format!(
+                    "the policy {} protects the topic {topic}, so nothing was deleted; ask an \
+                     administrator to exclude the topic from that policy",
+                    policy.name
+                ),
+            )?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the subject of a call existed.
