@@ -96,7 +96,7 @@ class Program:
 class Cluster:
     """Brokers that are controllers too. The values of records are numbers."""
 
-    def __init__(self, system: str, settings: Mapping[str, object] = {}, size: int = 3) -> None:
+    def __init__(self, system: str, settings: Mapping[str, object] = {}, size: int = 3, has_login_port: bool = False) -> None:
         ports = {node: (free_port(), free_port()) for node in range(1, size + 1)}
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port, _ in ports.values())
         shared = {
@@ -106,10 +106,16 @@ class Cluster:
             "min.insync.replicas": min(size, 2), "millrace.durability": "fsync", **settings,
         }
         self.brokers = []
+        self.login_addresses: list[str] = []
         for node, (port, controller_port) in ports.items():
             listener = f"PLAINTEXT://127.0.0.1:{port}"
-            own = {"node.id": node, "advertised.listeners": listener,
-                   "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller_port}"}
+            own: dict[str, object] = {"node.id": node}
+            if has_login_port:
+                self.login_addresses.append(f"127.0.0.1:{free_port()}")
+                listener += f",LOGIN://{self.login_addresses[-1]}"
+                own |= {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
+                        "listener.name.login.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;"}
+            own |= {"advertised.listeners": listener, "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller_port}"}
             broker = Broker(system, os.path.abspath(f"{system}-{port}"), shared | own)
             broker.port = port
             broker.start()
@@ -348,7 +354,52 @@ def mqtt(system: str) -> None:
     bridge.wait("all messages", lambda: set(cluster.kcat("-Ce", "-K=", "-t", "readings")) == published)
 
 
-CASES = {case.__name__.replace("_", "-"): case for case in (spark, flink, flink_after_a_week, migration, registry_calls, ksql_calls, mqtt, karapace)}
+def terraform(system: str) -> None:
+    """Applies deploy/terraform to a cluster with SCRAM and ACLs. The provider comes from Terraform's registry."""
+    tofu = shutil.which("tofu") or shutil.which("terraform") or str(CACHE / "tofu/bin/tofu")
+    if not os.path.exists(tofu):
+        run(["micromamba", "create", "-q", "-y", "-p", str(CACHE / "tofu"), "-c", "conda-forge", "opentofu"])
+    cluster = Cluster(system, AUTHORIZER | {"allow.everyone.if.no.acl.found": "false", "super.users": "User:admin;User:ANONYMOUS",
+                                            "sasl.enabled.mechanisms": "SCRAM-SHA-512"}, has_login_port=True)
+
+    def tool(words: str) -> str:
+        return str(run([BINARY, *words.split(), "--bootstrap-server", cluster.bootstrap]))
+
+    tool("configs --alter --user admin --add-config SCRAM-SHA-512=[password=sesame]")
+    if system == "millrace":
+        tool("policies set shop --prefix shop. --min-replicas 3 --max-partitions 50 --require millrace.durability=fsync")
+    shutil.copy(Path(TOP, "deploy/terraform/main.tf"), ".")
+    variables = {"KAFKA_SASL_USERNAME": "admin", "KAFKA_SASL_PASSWORD": "sesame", "KAFKA_ENABLE_TLS": "false", "CHECKPOINT_DISABLE": "1",
+                 "TF_VAR_bootstrap_servers": json.dumps(cluster.login_addresses), "TF_VAR_shop_password": "tahini"}
+
+    def step(name: str, *words: str) -> Program:
+        # Calls of the provider that open their shared connection together sometimes fail with "broker not connected".
+        serial = [] if name == "init" else ["-parallelism=1"]
+        return Program(name, tofu, *words, *serial, "-no-color", "-input=false", **variables)
+
+    def apply(name: str, old: str = "", new: str = "") -> None:
+        Path("main.tf").write_text(Path("main.tf").read_text().replace(old, new))
+        step(name, "apply", "-auto-approve").finish()
+        # The exit code is 2 if the plan is not empty.
+        step(f"plan-after-{name}", "plan", "-detailed-exitcode").finish()
+
+    step("init", "init").finish()
+    apply("create")
+    assert "PartitionCount: 6" in tool("topics --describe --topic shop.orders")
+    assert tool("acls --list").count("principal=User:shop") == 3
+    described = tool("configs --describe --user shop")
+    assert "iterations=8192" in described and "producer_byte_rate=5242880" in described, described
+    apply("grow", "= 6", "= 12")
+    apply("shorten", "604800000", "86400000")
+    if system == "millrace":
+        Path("main.tf").write_text(Path("main.tf").read_text().replace("= 12", "= 51"))
+        refused = step("violate", "apply", "-auto-approve")
+        assert refused.process.wait(left()) == 1 and "policy" in refused.log.read_text().lower(), refused.log.read_text()
+    step("destroy", "destroy", "-auto-approve").finish()
+    assert "shop" not in tool("topics --list") + tool("acls --list") + tool("configs --describe --entity-type users")
+
+
+CASES = {case.__name__.replace("_", "-"): case for case in (spark, flink, flink_after_a_week, migration, registry_calls, ksql_calls, mqtt, terraform, karapace)}
 
 
 def passes(name: str, system: str) -> bool:
