@@ -75,16 +75,21 @@ const CASES: &[&[Case]] = &[
     quick_start::CASES,
 ];
 
-/// These kill brokers and wait for sessions to end.
-const GROUP_CASES: &[&[Case]] =
-    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES, queues::CASES];
+/// These kill brokers and wait for sessions to end, or make tools log errors that Kafka has no cause for.
+const GROUP_CASES: &[&[Case]] = &[
+    groups::CASES,
+    exactly_once::CASES,
+    connect::CASES,
+    mirror::CASES,
+    queues::CASES,
+    policies::CASES,
+];
 
 /// These run on one node with TLS, SASL and an authorizer. The tools list all rules, tokens and
 /// transactions, so each comes before the cases that make more.
 const SECURED_CASES: &[&[Case]] = &[
     tool_users::CASES,
     tool_tokens::CASES,
-    policies::CASES,
     tool_acls::CASES,
     client_logins::CASES,
     tool_transactions::CASES,

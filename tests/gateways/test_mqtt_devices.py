@@ -151,21 +151,26 @@ def test_a_queued_message_keeps_the_route_of_its_arrival(fleet: MqttCluster) -> 
     device = connected(fleet, "nobody")
     device.client.publish("queued/nobody", "early", 0)
     until("the message waits for its topic", lambda: any("does not exist" in line and "former" in line for line in fleet.log(1).splitlines()))
-    set_routes(fleet, f"queued/%u:fleet,{ROUTES}", "fleet")
+    fleet.command("topics --create --topic latter")
+    set_routes(fleet, f"queued/%u:latter,{ROUTES}", "latter")
     fleet.command("topics --create --topic former")
     until("the message is stored", lambda: "former:0:1" in fleet.command("get-offsets --topic former"))
     assert device.publish("queued/nobody", "late") == 0
-    assert [value for _, _, value in fleet.read("fleet", "queued/")] == ["late"]
+    assert [value for _, _, value in fleet.read("latter")] == ["late"]
     device.leave()
 
 
 def test_the_messages_of_other_devices_count_toward_no_quota_and_no_usage_of_a_subscriber(fleet: MqttCluster) -> None:
+    def bytes_read() -> list[list[str]]:
+        return [line.split()[-2:] for line in fleet.command("usage").splitlines() if "User:nobody" in line]
+
+    before = bytes_read()
     fleet.command("configs --alter --user nobody --add-config consumer_byte_rate=1")
     listener, backend = Device.subscribed(fleet, "fleet/nobody/order", user="nobody", node=3), connected(fleet, "viewer")
     assert {backend.publish("fleet/other/bulk", "x" * 1000) for _ in range(30)} == {0}
     assert backend.publish("fleet/nobody/order", "on") == 0
     assert listener.hear("on") == ["on"]
-    assert next(line for line in fleet.command("usage").splitlines() if "User:nobody" in line).endswith(" 0 B")
+    assert bytes_read() == before
     assert listener.publish("fleet/other/order", "off") == NOT_AUTHORIZED
     until("the log names the route", lambda: "do not give a device an ACL" in fleet.log(3))
     listener.leave()
