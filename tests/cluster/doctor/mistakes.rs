@@ -22,6 +22,8 @@ fn mistakes_are_found_and_the_advice_cures_them() {
         .with_all(&key.key_store(Store::Pem).and(&authority.trust_store(Store::Pem)))
         .with("group.consumer.assignment.interval.ms", "0")
         .with("millrace.ssl.reload.interval.ms", "100")
+        // Retention would delete the records with old timestamps, if the test reaches its first check.
+        .with("log.retention.ms", "-1")
         .with("leader.imbalance.check.interval.seconds", "1");
     options.format_arguments.push("--feature=transaction.version=0".to_owned());
     let mut patient = Patient::start(options);
