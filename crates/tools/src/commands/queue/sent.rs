@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn only_the_notes_about_waiting_letters_of_this_topic_count() {
-        let (topic, former) = (Uuid([1; 16]), Uuid([2; 16]));
+        let topic = Uuid([1; 16]);
+        let former = Uuid([2; 16]);
         let waiting = Waiting::from([(("dlq.jobs".to_owned(), 0), Offset(5)..Offset(20))]);
         let setting =
             format!("{topic}:0:1-2,{topic}:0:4-6,{former}:0:10-10,{topic}:1:7-7,nonsense");
